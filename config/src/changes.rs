@@ -17,9 +17,11 @@ pub enum Effect {
 }
 
 /// Tables that a running node can reload. The others affect sockets, threads and devices that are created at the start.
-const AT_ONCE: [&str; 13] = [
+const AT_ONCE: [&str; 15] = [
     "hop",
     "exit",
+    "shaping",
+    "speedtest",
     "addresses",
     "session",
     "routes",

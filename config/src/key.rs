@@ -51,6 +51,13 @@ pub const KEYS: &[Key] = &[
     key("hop", "enabled", "true or false"),
     key("hop", "max_rate", "a number of Mbit/s, or 0 for no limit"),
     key("exit", "max_rate", "a number of Mbit/s, or 0 for no limit"),
+    key("shaping", "enabled", "true or false"),
+    key(
+        "shaping",
+        "combine",
+        "[], or the names of 2 to 4 different network interfaces, such as [\"eth0\", \"wlan0\"]",
+    ),
+    key("speedtest", "enabled", "true or false"),
     key("interface", "mode", "\"tun\", \"userspace\" or \"auto\""),
     key("interface", "name", "1 to 15 visible ASCII characters without '/', ':' and '%'"),
     key("interface", "mtu", "a number of bytes from 1280 to 65475"),

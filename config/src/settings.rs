@@ -27,6 +27,10 @@ pub struct Settings {
     pub hop: Hop,
     /// `[exit]`
     pub exit: Exit,
+    /// `[shaping]`
+    pub shaping: Shaping,
+    /// `[speedtest]`: whether other members may measure the link to this machine
+    pub speedtest: Switch,
     /// `[interface]`
     pub interface: Interface,
     /// `[network]`
@@ -105,6 +109,23 @@ pub struct Broadcast {
 impl Default for Broadcast {
     fn default() -> Self {
         Self { enabled: true, default_route: false }
+    }
+}
+
+/// `[shaping]`: queueing, repair and the choice of paths on slow or lossy links.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Shaping {
+    /// Whether packets to and from this machine are shaped, and their paths are chosen by measurement.
+    pub enabled: bool,
+    /// The network interfaces over which packets are spread: none, or at least two.
+    #[serde(deserialize_with = "value::combine")]
+    pub combine: Vec<String>,
+}
+
+impl Default for Shaping {
+    fn default() -> Self {
+        Self { enabled: true, combine: vec![] }
     }
 }
 

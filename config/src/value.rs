@@ -21,6 +21,8 @@ const LABEL_LENGTH_MAX: usize = 63;
 const INTERFACE_NAME_LENGTH_MAX: usize = 15;
 /// Minimum MTU, in bytes: the smallest that IPv6 allows (RFC 8200 section 5).
 pub const MTU_MIN: u16 = 1280;
+/// Maximum number of combined uplinks: a cable, Wi-Fi and two modems.
+const COMBINE_LENGTH_MAX: usize = 4;
 /// Maximum MTU, in bytes: the payload of a UDP datagram over IPv4 (65507) less our header and tag (32).
 const MTU_MAX: u16 = 65475;
 /// Maximum number of worker threads: each has a queue, sockets and buffers.
@@ -162,6 +164,12 @@ impl Visitor<'_> for AdvertisedText {
 
 pub(crate) fn seeds<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<HostPort>, D::Error> {
     list(input, ..=SEEDS_LENGTH_MAX, |_| true)
+}
+
+pub(crate) fn combine<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
+    let names = list(input, ..=COMBINE_LENGTH_MAX, |name: &String| !name.is_empty())?;
+    let is_distinct = names.iter().enumerate().all(|(position, name)| !names[..position].contains(name));
+    allowed(is_distinct && names.len() != 1, names)
 }
 
 pub(crate) fn bootstrap<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<HostPort>>, D::Error> {

@@ -83,7 +83,7 @@ fn an_unknown_key_is_named_with_its_line_and_the_nearest_known_one() {
 #[test]
 fn an_unknown_table_is_named_with_its_line_and_the_nearest_known_one() {
     let sentence = refusal("\n[lisen]\nport = 3\n");
-    assert!(sentence.starts_with("line 2: unknown table [lisen]: did you mean [listen]? The tables are [node], [listen], [stream], [hop], [exit], [interface], [network], [addresses]"), "{sentence}");
+    assert!(sentence.starts_with("line 2: unknown table [lisen]: did you mean [listen]? The tables are [node], [listen], [stream], [hop], [exit], [shaping], [speedtest], [interface], [network], [addresses]"), "{sentence}");
     assert!(refusal("[smtp]\n").starts_with("line 1: unknown table [smtp]"));
 }
 
