@@ -104,6 +104,7 @@ impl Pair {
                 | Inbound::Fragment(..)
                 | Inbound::Forward(..)
                 | Inbound::Answer(_)
+                | Inbound::Shaped(..)
                 | Inbound::WireGuard
                 | Inbound::Drop(_) => {}
             }

@@ -55,6 +55,8 @@ reasons! {
     PeerOffline = "peer_offline",
     /// Too many packets are staged.
     StagedFull = "staged_full",
+    /// A shaped packet has waited for too long, or its peer's memory is full. The drop tells its sender to slow down.
+    Queue = "queue",
     /// The queue to the Node is full.
     SlowPathFull = "slow_path_full",
     /// Too many handshakes.

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! These are pure functions: no clock, no lock and no allocation per packet, except for packets that arrive in two
-//! halves ([`Inbound::Fragment`]). Anything that they cannot decide becomes a [`SlowInput`] for the Node, and only then
+//! halves ([`Inbound::Fragment`]) and for shaped ones ([`Shaper`]). Anything that they cannot decide becomes a [`SlowInput`] for the Node, and only then
 //! are bytes copied. Datagrams of unauthenticated senders are dropped and counted here.
 
 mod broadcast;
@@ -19,6 +19,7 @@ mod inbound;
 mod outbound;
 mod segment_batch;
 mod segmenter;
+mod shaping;
 mod vwire;
 
 pub use broadcast::outbound_copy;
@@ -26,8 +27,10 @@ pub use coalescer::{Coalescer, Joins, Written};
 pub use guest::{GUEST_MTU, for_guest, sum};
 pub use inbound::inbound;
 pub use outbound::{complete, outbound, whole_packets};
+pub(crate) use segment_batch::Destination;
 pub use segment_batch::{SegmentBatch, SegmentBatches};
 pub use segmenter::Segmenter;
+pub use shaping::{Arrival, Deliveries, Queued, Shaper};
 pub use vwire::outbound_vwire;
 pub use wire::offload::RUN_MAX;
 
@@ -42,7 +45,8 @@ use wire::transport::Transport;
 /// The result for a packet that entered through a port.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outbound {
-    /// Encrypted into a [`SegmentBatch`], which has been sent if it was full.
+    /// Encrypted into a [`SegmentBatch`], which has been sent if it was full; or kept for a [`Shaper`], see
+    /// [`SegmentBatches::take_queued`].
     Sealed,
     /// The peer at this position owns the destination, but has no session or has used up its exit budget. Pass the
     /// packet to the Node, see [`whole_packets`].
@@ -101,6 +105,8 @@ pub enum Inbound {
     /// One half of a packet, and possibly a notice for the Node. If the other half had already arrived, this contains
     /// the packet and its buffer.
     Fragment(Option<(Opened, Vec<u8>)>, Option<(SlowInput, Remote)>),
+    /// A datagram for a [`Shaper`], and possibly a notice for the Node.
+    Shaped(Box<Arrival>, Option<(SlowInput, Remote)>),
     /// A message for the Node, and its remote: a circuit, if one ends here.
     Slow(SlowInput, Remote),
     /// Forward the whole buffer, which now has the next label, to this remote. If the budget is exhausted, the Node
@@ -142,6 +148,11 @@ pub enum SlowInput {
     HopBudgetExhausted,
     /// The peer at this position uses us as an exit: its budget must be refilled.
     ExitBudgetExhausted {
+        /// Position in the tables.
+        peer: usize,
+    },
+    /// The path of the shaped packets to the peer at this position has stopped answering.
+    Stalled {
         /// Position in the tables.
         peer: usize,
     },

@@ -44,14 +44,15 @@ pub use guest::{Guest, GuestRequest, HostedGuest, HostedGuests};
 pub use identity::Identity;
 pub use joiner::{JoinError, JoinOutput, Joiner, RendezvousParams};
 pub use members::{found, found_open};
-pub use nat::{HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId};
+pub use nat::{Diversion, HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId, UPLINKS_MAX};
 pub use node::{
     AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, Consent, DhtEvent, DhtRequest,
     DhtState, DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, Exposure, HeldView, HopParams,
     HostAddresses, HostNetworks, HostRoutes, InviteRequest, InviteState, InviteView, Ipv6View, MachinePolicy,
     MeshNode, MeshView, NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView,
     PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView,
-    Selected, View, WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, describe_nat,
+    Selected, ShapingParams, ShapingState, ShapingView, View, WaitReason, WhoIs, Why, WhyAttempt,
+    WorkloadHead, add_service, describe_nat,
 };
 pub use node::{Certificate, CertificateError, SavedCertificates};
 pub use node::{GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};
@@ -66,7 +67,7 @@ pub use secrets::Secrets;
 pub use sent::{Counter, Handshakes, TrafficStats};
 pub use service::PublishedService;
 pub use stream_address::StreamAddress;
-pub use tables::{ByFamily, PeerRow, PeerShared, Port, Routes, Tables};
+pub use tables::{ByFamily, PeerRow, PeerShared, Port, Routes, ShapingFigures, Tables};
 pub use vwire::{VwireEnd, VwirePath};
 pub use wire::service::Sharing;
 pub use wire::service::{

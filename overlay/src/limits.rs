@@ -484,3 +484,16 @@ pub const LINK_STATE_INTERVAL: Duration = Duration::from_secs(30);
 pub const LINK_STATE_INTERVAL_ALONE: Duration = Duration::from_secs(3600);
 /// Computed routes are reused for this long unless our own links change: in a large network, others' links change all the time.
 pub const ROUTES_LIFE: Duration = Duration::from_millis(200);
+
+// Shaping (`node::peering::shaping`, `fastpath::shaping`).
+
+/// Interval at which the rate of the packets to a peer is measured.
+pub const SHAPING_REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+/// From this rate on, packets are not shaped: 460 Mbit/s of full ones. Shaping would cost a noticeable part of a core.
+pub const FAST_PACKETS_PER_SECOND: f64 = 40_000.0;
+/// Shaping ends only if the path has also carried this much, so that a flood of packets does not end it on a slow link.
+pub(crate) const FAST_BYTES_PER_SECOND: u64 = 25_000_000;
+/// On a long path, they are still shaped if more than this share needs a repair.
+pub const FAST_REPAIR_SHARE: f64 = 1e-4;
+/// Shaping sleeps for this long after such a second, so that it does not wake between two transfers.
+pub const FAST_HOLD: Duration = Duration::from_secs(30);

@@ -103,8 +103,11 @@ pub use naming::{
 };
 pub use open::AdmissionView;
 pub use output::{Event, Output, WaitReason};
-pub use peering::{Carriers, DhtEvent, DhtRequest, DhtState, DialStreams, HopParams};
-pub(crate) use peering::{CircuitSearch, DhtPings, KeepReason, Punching};
+pub use peering::{
+    Carriers, DhtEvent, DhtRequest, DhtState, DialStreams, HopParams, ShapingParams, ShapingState,
+    ShapingView,
+};
+pub(crate) use peering::{CircuitSearch, DhtPings, KeepReason, PeerShaping, Punching};
 pub use policy_reports::MachinePolicy;
 pub use presence::Presence;
 pub use reservations::WorkloadHead;
@@ -329,6 +332,13 @@ impl Node {
                     self.answer_rejected(&node, packet, now);
                 }
             }
+            SlowInput::Stalled { peer } => {
+                if let Some(peer) =
+                    self.transport.peers.at(peer).and_then(|node| self.transport.peers.get_mut(&node))
+                {
+                    peer.paths.handle_stall(false, now);
+                }
+            }
             SlowInput::Notice { session } => {
                 self.session_used(session, remote, now);
             }
@@ -355,6 +365,11 @@ impl Node {
             self.peering.link_states.handle_change(&mut self.transport.peers, now);
         }
         self.naming.handle_exit_params(exit);
+    }
+
+    /// Applies the settings of shaping, which is off until then. The caller must run a [`crate::fastpath::Shaper`].
+    pub fn handle_shaping(&mut self, params: ShapingParams) {
+        self.peering.shaping.replace(params, &mut self.transport.peers);
     }
 
     /// Number of handshakes that led to a session, including rekeys.

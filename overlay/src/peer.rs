@@ -5,7 +5,7 @@ use crate::limits::{
     OTHER_SESSIONS_MAX, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY, STAGED_LIFE, STAGED_PACKETS_MAX,
     USED_SESSION_LIFE,
 };
-use crate::node::{CircuitSearch, ClockReading, KeepReason, Punching};
+use crate::node::{CircuitSearch, ClockReading, KeepReason, PeerShaping, Punching};
 use crate::noise::{Handshake, NoiseError};
 use crate::peers::PeerSchedule;
 use crate::runs::Runs;
@@ -282,6 +282,7 @@ pub(crate) struct Peer {
     pub(crate) cookie: Option<(Cookie, Instant)>,
     pub(crate) paths: Paths,
     pub(crate) path_mtu: PathMtu,
+    pub(crate) shaping: PeerShaping,
     pub(crate) punching: Punching,
     pub(crate) circuit_search: CircuitSearch,
     pub(crate) staged: VecDeque<Staged>,
@@ -325,6 +326,7 @@ impl Peer {
             cookie: None,
             paths: Paths::new(token_seed),
             path_mtu: PathMtu::new(mtu_max, token_seed.rotate_left(32)),
+            shaping: PeerShaping::default(),
             punching: Punching::default(),
             circuit_search: CircuitSearch::new(now),
             staged: VecDeque::new(),

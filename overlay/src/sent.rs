@@ -73,6 +73,8 @@ pub(crate) fn kind_of(message: &Message) -> &'static str {
         Message::Measured { .. } => "measured",
         Message::EncapsulationKey { .. } | Message::Ciphertext { .. } => "key_exchange",
         Message::Observed { .. } => "observed",
+        Message::Stalled => "stalled",
+        Message::Combine => "combine",
         Message::Duplicate => "duplicate",
         Message::Rename { .. } => "rename",
         Message::Certificate(_) => "certificate",

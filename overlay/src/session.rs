@@ -12,7 +12,7 @@ use ring::aead::{Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::hkdf;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use wire::datagram::{Fragment, HEADER_LENGTH, OVERHEAD, Sealed, TAG_LENGTH};
+use wire::datagram::{Fragment, HEADER_LENGTH, OVERHEAD, SHAPED_CLEAR_LENGTH, Sealed, TAG_LENGTH};
 use wire::handshake::Suite;
 
 /// Our role in the handshake.
@@ -147,16 +147,16 @@ impl Session {
 
     /// Like [`Session::seal_under`], with an encoded header that contains the counter.
     #[inline]
-    pub(crate) fn seal_with_header(
+    pub(crate) fn seal_with_header<const LENGTH: usize>(
         &self,
         counter: u64,
-        header: [u8; HEADER_LENGTH],
+        header: [u8; LENGTH],
         buffer: &mut [u8],
     ) -> Result<(), SessionError> {
         if buffer.len() < OVERHEAD {
             return Err(SessionError::Malformed);
         }
-        let (head, rest) = buffer.split_at_mut(HEADER_LENGTH);
+        let (head, rest) = buffer.split_at_mut(LENGTH);
         head.copy_from_slice(&header);
         let (body, tag) = rest.split_at_mut(rest.len() - TAG_LENGTH);
         let made = self
@@ -172,10 +172,34 @@ impl Session {
     /// # Errors
     /// Any [`SessionError`] except `Exhausted`. A rejected datagram does not change the session.
     pub fn open(&self, sealed: Sealed, datagram: &mut [u8]) -> Result<Range<usize>, SessionError> {
+        self.open_behind::<HEADER_LENGTH>(sealed, datagram)
+    }
+
+    /// Like [`Session::open`], for a shaped datagram.
+    pub(crate) fn open_shaped(
+        &self,
+        sealed: Sealed,
+        datagram: &mut [u8],
+    ) -> Result<Range<usize>, SessionError> {
+        self.open_behind::<SHAPED_CLEAR_LENGTH>(sealed, datagram)
+    }
+
+    /// Marks the counter of an earlier transmission as seen. Returns false if it was seen before, or is too old.
+    pub(crate) fn accept(&self, counter: u64) -> bool {
+        self.window.accept(counter)
+    }
+
+    /// Decrypts what follows a header of `LENGTH` bytes.
+    #[inline(always)]
+    fn open_behind<const LENGTH: usize>(
+        &self,
+        sealed: Sealed,
+        datagram: &mut [u8],
+    ) -> Result<Range<usize>, SessionError> {
         if datagram.len() < OVERHEAD || sealed.counter >= REJECT_AFTER_COUNTER {
             return Err(SessionError::Malformed);
         }
-        let (header, body) = datagram.split_at_mut(HEADER_LENGTH);
+        let (header, body) = datagram.split_at_mut(LENGTH);
         let aad = Aad::from(&*header);
         let plaintext = self
             .inbound
@@ -185,7 +209,7 @@ impl Session {
         if !self.window.accept(sealed.counter) {
             return Err(SessionError::Replayed);
         }
-        Ok(HEADER_LENGTH..HEADER_LENGTH + plaintext)
+        Ok(LENGTH..LENGTH + plaintext)
     }
 
     /// Adds one half of a packet that was decrypted with this counter. Returns the packet if the other half had already

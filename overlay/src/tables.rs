@@ -4,6 +4,7 @@
 //! an index to a position in a vector, without hashing or locking.
 
 use crate::address_record_limiter::AddressRecordLimiter;
+use crate::fastpath::Destination;
 use crate::forwarding::{ExitShare, Labels};
 use crate::handshake_limiter::HandshakeLimiter;
 use crate::mac1_keys::Mac1Keys;
@@ -43,6 +44,52 @@ pub struct PeerShared {
     /// Set by a worker that has notified the Node of a new remote address, and cleared by the Node when it has
     /// processed the notice.
     pub roaming_reported: AtomicBool,
+    pub(crate) shaping: SharedFigures,
+}
+
+/// What the shaper has measured of the packets to a peer. All but `repairs` are zero while there are none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ShapingFigures {
+    /// Bytes per second that arrived in the last second, with the outer headers.
+    pub rate: u64,
+    /// Lost datagrams per million, before repair.
+    pub loss_ppm: u32,
+    /// The delay in queues on the way, in microseconds.
+    pub queue_us: u32,
+    /// Whether the path limits the rate.
+    pub is_saturated: bool,
+    /// All retransmissions so far.
+    pub repairs: u64,
+}
+
+/// The same, as a worker shares it with the Node.
+#[derive(Debug, Default)]
+pub(crate) struct SharedFigures {
+    rate: AtomicU64,
+    loss_ppm: AtomicU32,
+    queue_us: AtomicU32,
+    is_saturated: AtomicBool,
+    repairs: AtomicU64,
+}
+
+impl SharedFigures {
+    pub(crate) fn store(&self, statistics: &shaper::Statistics) {
+        self.rate.store(statistics.rate, Relaxed);
+        self.loss_ppm.store(statistics.loss_ppm, Relaxed);
+        self.queue_us.store(statistics.queue.as_micros().try_into().unwrap_or(u32::MAX), Relaxed);
+        self.is_saturated.store(statistics.is_saturated, Relaxed);
+        self.repairs.fetch_add(statistics.repairs, Relaxed);
+    }
+
+    pub(crate) fn load(&self) -> ShapingFigures {
+        ShapingFigures {
+            rate: self.rate.load(Relaxed),
+            loss_ppm: self.loss_ppm.load(Relaxed),
+            queue_us: self.queue_us.load(Relaxed),
+            is_saturated: self.is_saturated.load(Relaxed),
+            repairs: self.repairs.load(Relaxed),
+        }
+    }
 }
 
 impl PeerShared {
@@ -70,10 +117,13 @@ impl PeerShared {
 pub struct PeerRow {
     /// The session that encrypts, if there is one.
     pub session: Option<Arc<Session>>,
-    /// The remote through which the peer is reached, if any.
+    /// The primary path, if any.
     pub remote: Option<Remote>,
-    /// If that is a circuit: the remote of its first hop, and the label by which the hop knows it.
-    pub first_hop: Option<(Remote, u64)>,
+    /// The path for packets, and the others that either side may have chosen.
+    pub(crate) way: Option<Way>,
+    pub(crate) other_ways: Vec<Way>,
+    /// The paths over which packets are shaped; empty if they are not.
+    pub(crate) shaped_paths: Vec<Remote>,
     /// Maximum length of packets to the peer.
     pub mtu: Mtu,
     /// Counters.
@@ -82,6 +132,20 @@ pub struct PeerRow {
     pub filter: Option<Arc<Filter>>,
     /// Our ends of the wires to the peer.
     pub(crate) vwires: Option<VwireEnds>,
+}
+
+impl PeerRow {
+    /// Where to send datagrams on a path; `None` unless it is one of the peer's.
+    pub(crate) fn destination(&self, remote: Remote) -> Option<Destination> {
+        self.way.iter().chain(&self.other_ways).find(|way| way.remote == remote).map(|way| way.to)
+    }
+}
+
+/// A path, and the next destination of its datagrams: for a circuit, that is the first hop.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Way {
+    pub(crate) remote: Remote,
+    pub(crate) to: Destination,
 }
 
 /// A place on this machine where packets enter and leave the mesh.

@@ -1,7 +1,7 @@
 //! From the network to a port: datagrams become packets.
 
 use super::vwire::inbound_vwire;
-use super::{Inbound, Opened, SlowInput, broadcast};
+use super::{Inbound, Opened, SlowInput, broadcast, shaping};
 use crate::drops::DropReason;
 use crate::forwarding::Label;
 use crate::handshake_limiter::{Verdict, address_of};
@@ -37,6 +37,9 @@ pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound 
         Some(Datagram::Fragment(sealed, half)) => inbound_half(tables, sealed, half, datagram, remote),
         Some(Datagram::Vwire(header)) => {
             inbound_vwire(tables, header, datagram, remote).unwrap_or_else(Inbound::Drop)
+        }
+        Some(Datagram::Shaped(sealed)) => {
+            shaping::inbound(tables, sealed, datagram, remote).unwrap_or_else(Inbound::Drop)
         }
         Some(Datagram::Control(sealed)) => inbound_control(tables, sealed, datagram, remote),
         Some(Datagram::Labelled(labelled)) => inbound_labelled(tables, labelled, datagram),
@@ -184,7 +187,7 @@ fn inbound_half(
 
 /// Checks and counts a packet from a member. In a SYN, lowers the MSS for the direction back to the peer.
 #[inline(always)]
-fn admit(
+pub(super) fn admit(
     tables: &Tables,
     Sender { session, peer }: Sender<'_>,
     buffer: &mut [u8],
@@ -283,7 +286,7 @@ pub(super) fn open<'a>(
     Ok((Sender { session, peer }, range))
 }
 
-fn reason_of(error: SessionError) -> DropReason {
+pub(super) fn reason_of(error: SessionError) -> DropReason {
     match error {
         SessionError::Malformed => DropReason::Unknown,
         SessionError::Forged => DropReason::Forged,
@@ -312,6 +315,7 @@ fn check(tables: &Tables, sender: usize, bytes: &[u8]) -> Result<(Packet, Port),
 #[inline]
 pub(super) fn notice(Sender { session, peer }: Sender<'_>, remote: Remote) -> Option<(SlowInput, Remote)> {
     let confirmed = session.confirm();
-    let roamed = peer.remote != Some(remote) && !peer.shared.roaming_reported.swap(true, Relaxed);
+    let is_unknown = peer.remote != Some(remote) && peer.destination(remote).is_none();
+    let roamed = is_unknown && !peer.shared.roaming_reported.swap(true, Relaxed);
     (confirmed || roamed).then_some((SlowInput::Notice { session: session.local_index }, remote))
 }

@@ -3,11 +3,11 @@
 use super::fit::{Form, fit, needs_two_datagrams};
 use super::segment_batch::{Destination, SegmentBatch, SegmentBatches};
 use super::segmenter::Segmenter;
-use super::{GUEST_MTU, Outbound, broadcast};
+use super::{GUEST_MTU, Outbound, Queued, broadcast};
 use crate::drops::DropReason;
 use crate::session::{PlaintextKind, Session};
 use crate::tables::{PeerRow, PeerShared, Port, Tables};
-use nat::{Mtu, Remote};
+use nat::Mtu;
 use std::sync::atomic::Ordering::Relaxed;
 use wire::checksum::Sum;
 use wire::datagram::{Fragment, HEADER_LENGTH, OVERHEAD, TAG_LENGTH, WHOLE_LENGTH_MIN};
@@ -22,6 +22,7 @@ pub(super) struct PeerRoute<'a> {
     pub(super) session: &'a Session,
     pub(super) to: Destination,
     pub(super) mtu: Mtu,
+    is_shaped: bool,
     pub(super) shared: &'a PeerShared,
 }
 
@@ -29,13 +30,8 @@ impl<'a> PeerRoute<'a> {
     /// `None` if the peer has no session or no path.
     #[inline]
     pub(super) fn to(peer: &'a PeerRow) -> Option<Self> {
-        let (remote, label) = match (peer.first_hop, peer.remote?) {
-            (Some((hop, label)), _) => (hop, Some(label)),
-            (None, Remote::Circuit(_)) => return None,
-            (None, remote @ (Remote::Udp { .. } | Remote::Stream(_))) => (remote, None),
-        };
-        let to = Destination { remote, label, in_fragments: peer.mtu.is_narrow };
-        Some(Self { session: peer.session.as_ref()?, to, mtu: peer.mtu, shared: &peer.shared })
+        let (to, is_shaped) = (peer.way?.to, !peer.shaped_paths.is_empty());
+        Some(Self { session: peer.session.as_ref()?, to, mtu: peer.mtu, is_shaped, shared: &peer.shared })
     }
 }
 
@@ -177,7 +173,7 @@ fn deliver(tables: &Tables, from: Port, to: Port, parsed: &Packet, packet: &[u8]
     Outbound::Deliver(to)
 }
 
-/// Encrypts `count` packets. For each of them, `length` returns the length and `write` writes the content. Returns the
+/// Encrypts `count` packets, or keeps them for the shaper. For each of them, `length` returns the length and `write` writes the content. Returns the
 /// number of packets.
 pub(super) fn seal_pieces(
     way: &PeerRoute<'_>,
@@ -188,6 +184,10 @@ pub(super) fn seal_pieces(
     batches: &mut SegmentBatches,
     send: &mut impl FnMut(&SegmentBatch),
 ) -> Result<u64, Outbound> {
+    if way.is_shaped {
+        (0..count).for_each(|number| queue(way, kind, length(number), &|into| write(number, into), batches));
+        return Ok(count as u64);
+    }
     let step = if way.mtu.is_narrow { 2 } else { 1 };
     let counters = way.session.take_counters(count as u64 * step);
     let first = counters.map_err(|_| Outbound::Stage(way.session.peer))?;
@@ -201,6 +201,25 @@ pub(super) fn seal_pieces(
         seal_slot(way, kind, counter, length, |into| write(number, into), batches, send)?;
     }
     Ok(count as u64)
+}
+
+/// Keeps a copy of a packet for the shaper.
+#[inline(never)]
+fn queue(
+    way: &PeerRoute<'_>,
+    kind: PlaintextKind,
+    length: usize,
+    write: &dyn Fn(&mut [u8]),
+    batches: &mut SegmentBatches,
+) {
+    let mut bytes = vec![0; length];
+    write(&mut bytes);
+    let packet = shaper::Packet::new(bytes, kind == PlaintextKind::ChecksumOffloaded);
+    batches.queued.extend(packet.map(|packet| Queued {
+        peer: way.session.peer,
+        session: way.session.local_index,
+        packet,
+    }));
 }
 
 /// Encrypts a packet as two halves, under a counter and the next one. Only whole packets can leave out their checksum,

@@ -4,6 +4,7 @@
 //! A worker flushes its batches before it sleeps, so that a single packet is not delayed. The order of datagrams to one
 //! destination is kept: a datagram that does not fit into its batch causes the batch to be sent first.
 
+use super::Queued;
 use nat::Remote;
 use wire::datagram::{LABEL_LENGTH, write_label};
 
@@ -101,6 +102,8 @@ pub struct SegmentBatches {
     batches: Vec<SegmentBatch>,
     /// Position of the batch that is sent first if another destination needs one.
     oldest: usize,
+    /// Packets that are encrypted later, when a shaper lets them leave.
+    pub(super) queued: Vec<Queued>,
 }
 
 impl Default for SegmentBatches {
@@ -116,6 +119,7 @@ impl SegmentBatches {
         Self {
             batches: std::iter::repeat_with(SegmentBatch::new).take(SEGMENT_BATCHES_MAX).collect(),
             oldest: 0,
+            queued: vec![],
         }
     }
 
@@ -169,6 +173,17 @@ impl SegmentBatches {
         send(&self.batches[position]);
         self.batches[position].clear();
         position
+    }
+
+    /// Whether there are packets for a [`super::Shaper`].
+    #[must_use]
+    pub fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
+    /// Removes and returns the packets for a [`super::Shaper`].
+    pub fn take_queued(&mut self) -> impl Iterator<Item = Queued> {
+        self.queued.drain(..)
     }
 
     /// Removes and returns all datagrams, for callers that do not send batches.

@@ -78,8 +78,8 @@ impl Node {
             Message::Ping { token, digest, share } => {
                 self.consume_ping(node, token, digest, share, remote, now);
             }
-            Message::Pong { token, digest, observed, share } => {
-                self.consume_pong(node, token, observed, remote, now);
+            Message::Pong { token, digest, observed, share, accepts_shaping } => {
+                self.consume_pong(node, token, observed, accepts_shaping == Some(true), remote, now);
                 self.handle_shard_report(node, digest, share, now);
             }
             Message::Have { from, to, entries } if entries.len() <= HAVE_ENTRIES_MAX && from <= to => {
@@ -136,6 +136,8 @@ impl Node {
             | Message::Measured { .. }
             | Message::EncapsulationKey { .. }
             | Message::Ciphertext { .. }
+            | Message::Stalled
+            | Message::Combine
             | Message::Observed { .. } => self.with_peering(
                 |peering, context| peering.handle_message(node, message, remote, context, now),
                 now,
@@ -148,6 +150,7 @@ impl Node {
         node: NodeId,
         token: u64,
         observed: Option<Candidate>,
+        accepts_shaping: bool,
         remote: Remote,
         now: Instant,
     ) {
@@ -156,6 +159,9 @@ impl Node {
             now,
         );
         if is_on_path {
+            if let Some(peer) = self.transport.peers.get_mut(&node) {
+                peer.shaping.is_accepted = accepts_shaping;
+            }
             self.with_peering(
                 |peering, context| peering.handle_answer_on_path(node, token, remote, context.transport, now),
                 now,

@@ -8,11 +8,11 @@ mod advice;
 
 pub use advice::describe_nat;
 
-use super::{Node, endpoints};
+use super::{Node, ShapingState, ShapingView, endpoints};
 use crate::limits::STREAM_PORT;
 use crate::peer::{ConnectState, Peer, PeerState};
 use advice::{Side, Situation, advise, reason};
-use nat::{PunchResult, Remote};
+use nat::{Diversion, PunchResult, Remote};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -166,6 +166,8 @@ pub struct Why {
     pub loss_per_mille: Option<u16>,
     /// MTU of that path, in bytes.
     pub mtu: Option<u16>,
+    /// The choice of that path, and the shaping of the packets on it.
+    pub shaping: ShapingView,
     /// Attempts to reach the peer directly, latest first.
     pub attempts: Vec<WhyAttempt>,
     /// Time until the next attempt.
@@ -194,7 +196,7 @@ pub struct WhyAttempt {
 impl Node {
     /// How packets travel to a peer.
     pub(super) fn path_of(&self, peer: &Peer) -> PathView {
-        let primary = peer.paths.primary().filter(|_| peer.is_connected());
+        let primary = peer.paths.data_path().filter(|_| peer.is_connected());
         let named = |node: NodeId| (node, self.name_of(&node));
         match primary.or(peer.paths.circuit()) {
             Some(Remote::Circuit(label)) => PathView::Via {
@@ -308,12 +310,15 @@ impl Node {
             peer.map_or((vec![], None), |peer| handshakes(peer, targets.len(), now));
         let escalation = peer.map(|peer| &peer.punching.escalation);
         attempts.extend(escalation.into_iter().flat_map(|escalation| punch_attempts(escalation, now)));
-        let is_relayed = matches!(view.path, PathView::Via { .. });
+        let is_relayed = matches!(view.path, PathView::Via { .. }) && view.shaping.diversion.is_none();
         let next_punch = escalation.filter(|_| is_relayed).and_then(nat::Escalation::next_try);
         let next_try = next_handshake.or(next_punch.map(|at| at.saturating_duration_since(now)));
         let (reason, advice) = match peer.and_then(|peer| self.revision_mismatch(peer, now)) {
             Some((why, what)) => (why, vec![what]),
-            None => (reason(&situation), advise(&situation)),
+            None => match choice_reason(&view.shaping) {
+                Some(reason) => (reason, vec![]),
+                None => (reason(&situation), advise(&situation)),
+            },
         };
         Some(Why {
             ours: netcheck.profile,
@@ -325,11 +330,33 @@ impl Node {
             round_trip: view.round_trip,
             loss_per_mille: view.loss_per_mille,
             mtu: view.mtu,
+            shaping: view.shaping,
             path: view.path,
             name: view.name,
             node: view.node,
         })
     }
+}
+
+/// Why packets do not simply use the primary path, if they do not.
+fn choice_reason(shaping: &ShapingView) -> Option<String> {
+    Some(match (shaping.diversion, shaping.state) {
+        (Some(Diversion::Loss(per_mille)), _) => {
+            format!(
+                "the usual path lost {} % of the probes, so packets take a detour",
+                per_mille.div_ceil(10)
+            )
+        }
+        (Some(Diversion::Delay(round_trip)), _) => {
+            format!(
+                "the usual path has a round trip of {} ms, so packets take a shorter one",
+                round_trip.as_millis()
+            )
+        }
+        (Some(Diversion::Stall), _) => "the usual path has stopped answering".to_owned(),
+        (None, ShapingState::On(paths @ 2..)) => format!("packets are spread over {paths} combined uplinks"),
+        (None, _) => return None,
+    })
 }
 
 /// All initiations since the session was lost, as one attempt; and the time until the next one.

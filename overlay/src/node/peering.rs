@@ -13,7 +13,7 @@
 //! * Sessions: `handshake`, `session`, `indices` and `secrecy`. `staging` holds packets until there is one.
 //! * Paths: `circuit` leads over other nodes, `punching` replaces circuits with direct paths, and `stream` uses TCP where
 //!   UDP is blocked. `path_mtu` measures their MTU, `keepalive` how long our NAT keeps mappings, and `ping` answers the
-//!   user.
+//!   user. `shaping` decides which packets the workers shape.
 //! * This node's own addresses: `reachability`.
 //! * Choice of peers: `connections` and `discovery`; `roster` adds them. `link_state` advertises our links.
 //!
@@ -35,6 +35,7 @@ mod roster;
 mod router;
 mod secrecy;
 mod session;
+mod shaping;
 mod staging;
 mod steps;
 mod stream;
@@ -49,6 +50,8 @@ pub(super) use discovery::{AddressRecordSource, Received};
 pub use discovery::{Carriers, DhtEvent, DhtRequest, DhtState};
 pub(super) use handshake::initiator::handle_cookie_reply;
 pub(crate) use punching::Punching;
+pub(crate) use shaping::PeerShaping;
+pub use shaping::{ShapingParams, ShapingState, ShapingView};
 
 pub use stream::DialStreams;
 pub(super) use stream::is_cut_off;
@@ -104,6 +107,7 @@ pub(super) struct Peering {
     pub(super) vwires: Vwires,
     pub(super) pings: Pings,
     pub(super) prober: Prober,
+    pub(super) shaping: ShapingParams,
     circuits: Circuits,
     keepalive: Keepalive,
     puncher: Puncher,

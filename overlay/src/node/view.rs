@@ -1,7 +1,7 @@
 //! The status of a Node, for users and programs.
 
-use super::Node;
 use super::diagnosis::PathView;
+use super::{Node, ShapingView};
 use crate::peer::{Peer, PeerState};
 use nat::Remote;
 use std::net::IpAddr;
@@ -69,12 +69,14 @@ pub struct PeerView {
     pub remote: Option<Remote>,
     /// How packets reach it.
     pub path: PathView,
-    /// Round trip of the primary path.
+    /// Round trip of that path.
     pub round_trip: Option<Duration>,
-    /// Lost probes of the primary path per thousand; `None` until measured.
+    /// Lost probes of that path per thousand; `None` until measured.
     pub loss_per_mille: Option<u16>,
-    /// MTU of the primary path, in bytes; `None` until measured.
+    /// MTU of that path, in bytes; `None` until measured.
     pub mtu: Option<u16>,
+    /// The choice of that path, and the shaping of the packets on it.
+    pub shaping: ShapingView,
     /// Bytes of inner packets received.
     pub rx_bytes: u64,
     /// Bytes of inner packets sent.
@@ -154,9 +156,10 @@ impl Node {
             state: peer.map_or(absent, |peer| peer.state(now)),
             remote: connected.and_then(|peer| peer.paths.primary()),
             path: peer.map_or(PathView::None, |peer| self.path_of(peer)),
-            round_trip: connected.and_then(|peer| peer.paths.round_trip()),
+            round_trip: connected.and_then(|peer| peer.paths.data_round_trip()),
             loss_per_mille: connected.and_then(|peer| peer.paths.loss_per_mille()),
             mtu: mtu.map(|mtu| mtu.length),
+            shaping: peer.map(|peer| self.peering.shaping.view(peer)).unwrap_or_default(),
             rx_bytes,
             tx_bytes,
             rx_packets,

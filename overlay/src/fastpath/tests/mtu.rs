@@ -21,7 +21,10 @@ impl Path {
 
     fn tables(&self, at: usize) -> Tables {
         let mut tables = (*self.pair.tables(at)).clone();
-        tables.peers.iter_mut().flatten().for_each(|row| row.mtu = self.mtu);
+        for row in tables.peers.iter_mut().flatten() {
+            row.mtu = self.mtu;
+            row.way.iter_mut().for_each(|way| way.to.in_fragments = self.mtu.is_narrow);
+        }
         tables
     }
 
@@ -44,6 +47,7 @@ impl Path {
                     | Inbound::Slow(..)
                     | Inbound::Forward(..)
                     | Inbound::Answer(_)
+                    | Inbound::Shaped(..)
                     | Inbound::WireGuard
                     | Inbound::Drop(_)) => panic!("{other:?}"),
                 };

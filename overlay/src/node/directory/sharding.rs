@@ -82,9 +82,15 @@ impl Directory {
     }
 
     /// Builds a pong to a peer.
-    pub(crate) fn pong_to(&self, node: &NodeId, token: u64, observed: Option<Candidate>) -> Message {
+    pub(crate) fn pong_to(
+        &self,
+        node: &NodeId,
+        token: u64,
+        observed: Option<Candidate>,
+        accepts_shaping: bool,
+    ) -> Message {
         let (digest, share) = self.summary_for(node);
-        Message::Pong { token, digest, observed, share }
+        Message::Pong { token, digest, observed, share, accepts_shaping: accepts_shaping.then_some(true) }
     }
 
     /// Whether a peer, by its latest report, has the same records as we have in the shard that both hold.

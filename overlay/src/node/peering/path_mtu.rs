@@ -61,11 +61,11 @@ impl InterfaceMtu {
 /// Sends a probe of the path MTU to a peer, if one is due.
 pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant) {
     let Some(peer) = transport.peers.get(&node) else { return };
-    let remote = peer.sessions.current().and_then(|_| peer.paths.primary());
+    let remote = peer.sessions.current().and_then(|_| peer.paths.data_path());
     let snapshot = PathSnapshot {
         path: remote.and_then(|remote| Some(Measured { remote, overhead: overhead_of(remote, transport)? })),
         traffic: peer.shared.traffic(),
-        round_trip: peer.paths.round_trip(),
+        round_trip: peer.paths.data_round_trip(),
         is_overdue: peer.paths.is_overdue(),
     };
     let probe = change_mtu(&node, |path_mtu| path_mtu.poll(&snapshot, now), transport).flatten();
@@ -121,9 +121,9 @@ pub(crate) fn handle_refused(node: NodeId, token: u64, transport: &mut Transport
 
 /// The host had to fragment packets to this remote although it should not have.
 pub(crate) fn handle_too_long(remote: Remote, transport: &mut Transport, now: Instant) {
-    let uses_path = |peer: &Peer| match peer.paths.primary() {
+    let uses_path = |peer: &Peer| match peer.paths.data_path() {
         Some(Remote::Circuit(label)) => transport.first_hop(label).is_some_and(|(hop, _)| hop == remote),
-        primary => primary == Some(remote),
+        direct => direct == Some(remote),
     };
     let nodes: Vec<NodeId> =
         transport.peers.connected().filter(|peer| uses_path(peer)).map(|peer| peer.node).collect();

@@ -3,7 +3,6 @@
 use super::{Context, Transport};
 use crate::limits::PINGS_MAX;
 use crate::node::Output;
-use crate::peer::Peer;
 use nat::Remote;
 use std::time::{Duration, Instant};
 use wire::NodeId;
@@ -49,9 +48,9 @@ impl Pings {
 
     pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) {
         for ping in self.pending.iter_mut().filter(|ping| ping.sent.is_none()) {
-            if context.transport.peers.get(&ping.peer).is_some_and(Peer::is_connected) {
+            if let Some(peer) = context.transport.peers.get(&ping.peer).filter(|peer| peer.is_connected()) {
                 ping.sent = Some(now);
-                context.ping(&ping.peer, ping.token, None);
+                context.ping(&ping.peer, ping.token, peer.paths.data_path());
             }
         }
         while let Some(at) = self.pending.iter().position(|ping| now >= ping.until) {

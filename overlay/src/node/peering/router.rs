@@ -9,14 +9,15 @@ use super::steps::{self, Step};
 use super::{
     Circuits, ConnectionManager, Context, DiscoveredPeers, Discovery, Initiator, InterfaceMtu, Keepalive,
     LinkStates, Peering, PeeringOutput, Pings, Prober, Puncher, Reachability, Relay, Responder, Roster,
-    SessionTable, Staging, Streams, Transport, Vwires, connections, path_mtu, secrecy, session,
+    SessionTable, ShapingParams, Staging, Streams, Transport, Vwires, connections, path_mtu, secrecy,
+    session,
 };
 use crate::drops::DropReason;
 use crate::node::membership::Membership;
 use crate::node::{Output, Params, WaitReason, due};
 use crate::random::Random;
 use crate::tables::{Routes, Tables};
-use nat::{Remote, Side, TRAFFIC_CHECK_SLACK};
+use nat::{Announcement, Remote, Side, TRAFFIC_CHECK_SLACK};
 use std::sync::Arc;
 use std::time::Instant;
 use wire::control::Message;
@@ -40,6 +41,7 @@ impl Peering {
             pings: Pings::default(),
             circuits: Circuits::default(),
             prober: Prober::new(params.test_port),
+            shaping: ShapingParams::default(),
             keepalive: Keepalive::new(now),
             puncher: Puncher::default(),
             mtu: InterfaceMtu::new(params.mtu_max),
@@ -255,7 +257,8 @@ impl Peering {
         now: Instant,
     ) {
         if !is_for_tests(remote) {
-            let pong = context.directory.pong_to(&node, token, remote.candidate());
+            let accepts_shaping = self.shaping.accepts_from(&node, context.transport);
+            let pong = context.directory.pong_to(&node, token, remote.candidate(), accepts_shaping);
             context.transport.send(&node, &pong, Some(remote));
             punching::handle_ping(node, remote, &mut context.transport.peers, now);
             self.prober.handle_ping(node, token, remote, context, now);
@@ -352,7 +355,20 @@ impl Peering {
             Message::Ciphertext { secret, ciphertext } => {
                 secrecy::handle_ciphertext(node, secret, &ciphertext, transport, now);
             }
-
+            Message::Stalled => {
+                transport
+                    .peers
+                    .get_mut(&node)
+                    .into_iter()
+                    .for_each(|peer| peer.paths.handle_stall(true, now));
+            }
+            Message::Combine if !is_for_tests(remote) => {
+                transport
+                    .peers
+                    .get_mut(&node)
+                    .into_iter()
+                    .for_each(|peer| peer.paths.handle_offer(remote, now));
+            }
             _ => transport.count_drop(DropReason::Control),
         }
     }
@@ -431,6 +447,7 @@ impl Peering {
             Step::Paths(node) => self.run_paths(node, context, now),
             Step::Connect(node) => {
                 path_mtu::probe_if_due(node, context.transport, now);
+                self.shaping.review(node, context.transport, now);
                 self.initiator.handle_timeout(node, &mut self.sessions, &mut self.link_states, context, now);
                 self.ensure_circuit(node, context, now);
                 self.puncher.advance(node, &mut self.prober, self.link_states.topology(), context, now);
@@ -460,6 +477,12 @@ impl Peering {
         let Some(peer) = context.transport.peers.get_mut(&node) else { return };
         match peer.paths.poll_output(peer.shared.traffic(), now) {
             nat::Output::Probe(token, remote) => context.ping(&node, token, Some(remote)),
+            nat::Output::Announce(Announcement::Stalled, to) => {
+                context.transport.send(&node, &Message::Stalled, Some(to))
+            }
+            nat::Output::Announce(Announcement::Combine, to) => {
+                context.transport.send(&node, &Message::Combine, Some(to))
+            }
             nat::Output::Promoted(remote) => self.path_moved(node, remote, context.transport, now),
             nat::Output::Suspect => {
                 search::probe_first_hop(node, context.transport, now);
@@ -478,7 +501,10 @@ impl Peering {
     }
 
     fn ensure_circuit(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
-        if let Some(route) = search::route_if_due(node, &mut self.link_states, context.transport, now) {
+        let needed = search::route_if_due(node, &mut self.link_states, context.transport, now);
+        if let Some(route) =
+            needed.or_else(|| search::detour_if_due(node, &mut self.link_states, context.transport, now))
+        {
             self.circuits.open(node, route, context, now);
         }
     }

@@ -6,12 +6,13 @@
 use super::PeeringOutput;
 use super::circuit::table::CircuitTable;
 use crate::drops::DropReason;
+use crate::fastpath::Destination;
 use crate::node::Output;
 use crate::peer::Peer;
 use crate::peers::Peers;
 use crate::sent::{TrafficStats, kind_of, kind_of_datagram};
 use crate::session::PlaintextKind;
-use crate::tables::PeerRow;
+use crate::tables::{PeerRow, Way};
 use crate::vwire::Vwires;
 use nat::Remote;
 use std::collections::VecDeque;
@@ -138,10 +139,34 @@ impl Transport {
     pub(super) fn peer_rows(&self, vwires: &Vwires) -> Vec<Option<PeerRow>> {
         let row = |node: &Option<NodeId>| {
             let peer = self.peers.get(node.as_ref()?)?;
+            let way = |remote: Remote| {
+                let (next, label) = match remote.label() {
+                    Some(label) => self.first_hop(label).map(|(hop, label)| (hop, Some(label)))?,
+                    None => (remote, None),
+                };
+                let in_fragments = peer.path_mtu.mtu().is_narrow;
+                Some(Way { remote, to: Destination { remote: next, label, in_fragments } })
+            };
+            let diverted = peer.paths.diversion().and(peer.paths.primary());
             Some(PeerRow {
                 session: peer.sessions.current().map(|held| held.session.clone()),
                 remote: peer.paths.primary(),
-                first_hop: peer.primary_circuit().and_then(|label| self.first_hop(label)),
+                way: peer.paths.data_path().and_then(way).or_else(|| way(peer.paths.primary()?)),
+                other_ways: peer
+                    .shaping
+                    .alternatives
+                    .iter()
+                    .copied()
+                    .chain(diverted)
+                    .filter_map(way)
+                    .collect(),
+                shaped_paths: peer
+                    .shaping
+                    .paths
+                    .iter()
+                    .copied()
+                    .filter(|path| way(*path).is_some())
+                    .collect(),
                 mtu: peer.path_mtu.mtu(),
                 shared: peer.shared.clone(),
                 filter: None,

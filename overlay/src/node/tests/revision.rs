@@ -209,7 +209,7 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
     for asks in [0, 1] {
         let mut lab = Lab::with(&["b"]);
         lab.machines[0].is_up = false;
-        lab.machines[1].revisions = range(8, 9);
+        lab.machines[1].revisions = range(9, 10);
         lab.run(REJECT_AFTER + SECOND);
         let other = 1 - asks;
         let asker = lab.machines[asks].remote;
@@ -229,11 +229,11 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
             (
                 0,
                 [
-                    "b supports protocol revisions 8 to 9, this machine 1 to 7",
+                    "b supports protocol revisions 9 to 10, this machine 1 to 8",
                     "Upgrade Hopmesh on this machine.",
                 ],
             ),
-            (1, ["a supports protocol revisions 1 to 7, this machine 8 to 9", "Upgrade Hopmesh on a."]),
+            (1, ["a supports protocol revisions 1 to 8, this machine 9 to 10", "Upgrade Hopmesh on a."]),
         ] {
             let problems = lab.view(at).problems;
             let sentence = format!("{}, so there is no session. {}", words[0], words[1]);

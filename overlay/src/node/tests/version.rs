@@ -142,7 +142,7 @@ fn fields_that_a_later_version_adds_change_nothing() {
     assert_eq!(revisions, Revisions::OURS);
     assert_eq!(lab.peer(0, 1).unwrap().revisions, Some(range(1, 9)));
     let mut lab = Lab::with(&["b"]);
-    let answer = ask_as_later(&mut lab, range(8, 9));
+    let answer = ask_as_later(&mut lab, range(9, 10));
     let ResponsePayload::Refused { refusal: HandshakeRefusal::Revision, revisions, .. } = answer else {
         panic!("{answer:?}")
     };
@@ -151,7 +151,7 @@ fn fields_that_a_later_version_adds_change_nothing() {
 
 #[test]
 fn an_accepting_response_without_a_common_revision_creates_no_session() {
-    for (revisions, is_taken) in [((2, 8), true), ((8, 9), false)] {
+    for (revisions, is_taken) in [((2, 8), true), ((9, 10), false)] {
         let mut lab = Lab::with(&["b"]);
         lab.machines[1].is_up = false;
         lab.restart(0);

@@ -10,7 +10,7 @@ use crate::node::peering::{LinkStates, Transport};
 use crate::peer::{ConnectState, Peer};
 use crate::peers::Peers;
 use nat::{Remote, Route, Topology};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use wire::NodeId;
 use wire::control::CircuitEnd;
 
@@ -77,6 +77,19 @@ pub(crate) fn route_if_due(
         None => peer.circuit_search.tried_hops.clear(),
     }
     None
+}
+
+/// The route for a circuit that promises to be much better than the path in use, unless we have that circuit already.
+pub(crate) fn detour_if_due(
+    node: NodeId,
+    link_states: &mut LinkStates,
+    transport: &mut Transport,
+    now: Instant,
+) -> Option<Route> {
+    let limit = transport.peers.get_mut(&node)?.paths.take_detour_search(now)?;
+    let route = link_states.route_to(&node, &transport.peers, now)?;
+    let exists = transport.circuits.ends().any(|(_, end)| end.peer == node && end.hops == route.hops);
+    (!exists && Duration::from_millis(route.cost_ms.into()) < limit).then_some(route)
 }
 
 /// When to open a circuit to a peer, or to give one up.

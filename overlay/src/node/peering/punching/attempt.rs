@@ -21,8 +21,8 @@ pub(crate) const PUNCH_FIRST: u16 = 64;
 /// Socket ids that one attempt may use.
 const PUNCH_SOCKETS: u16 = 256;
 
-/// Number of ranges of [`PUNCH_SOCKETS`] ids.
-const PUNCH_RANGES: u16 = (u16::MAX - PUNCH_FIRST) / PUNCH_SOCKETS;
+/// Number of ranges of [`PUNCH_SOCKETS`] ids. Higher ids belong to the sockets of uplinks and of single addresses.
+const PUNCH_RANGES: u16 = (SocketId::UPLINKS.start - PUNCH_FIRST) / PUNCH_SOCKETS;
 
 /// Exchanges punch requests with peers, and runs the attempts.
 #[derive(Default)]

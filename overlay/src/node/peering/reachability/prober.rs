@@ -73,8 +73,11 @@ impl Prober {
     ) {
         let (Remote::Udp { socket, address }, Some(observed)) = (remote, observed) else { return };
         let observed = observed.socket_address();
-        // A neighbour in the same private network cannot tell how we look from outside.
-        if context.is_inside(observed) || (is_local(address.ip()) && is_local(observed.ip())) {
+        // A neighbour in the same private network cannot tell how we look from outside. An uplink may have another NAT.
+        if socket.is_uplink()
+            || context.is_inside(observed)
+            || (is_local(address.ip()) && is_local(observed.ip()))
+        {
             return;
         }
         // A host with several addresses has several sockets on the main port.
@@ -227,7 +230,7 @@ impl Prober {
         let Some(address) = remote.address() else { return };
         if is_for_tests(remote) {
             // The request arrived at our test port. The peer wants to know how we see it from there.
-            let pong = context.directory.pong_to(&node, token, remote.candidate());
+            let pong = context.directory.pong_to(&node, token, remote.candidate(), false);
             return context.transport.send(&node, &pong, Some(remote));
         }
         let socket = if is_same_port { SocketId::MAIN } else { SocketId::TEST };

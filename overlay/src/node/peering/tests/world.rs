@@ -224,7 +224,7 @@ impl World {
             Inbound::Forward(to, _) => self.fly(at, to, bytes),
             Inbound::Answer(bytes) => self.fly(at, remote, bytes),
             Inbound::Drop(_) => {}
-            Inbound::Packet(..) | Inbound::Fragment(..) | Inbound::WireGuard => {
+            Inbound::Packet(..) | Inbound::Fragment(..) | Inbound::Shaped(..) | Inbound::WireGuard => {
                 panic!("no machine in this test sends packets")
             }
         }
@@ -240,6 +240,7 @@ impl World {
                     self.handle_message(at, node, cbor::decode(&message).unwrap(), remote);
                 }
             }
+            SlowInput::Stalled { .. } => panic!("no machine here shapes"),
             SlowInput::Notice { session } => {
                 self.enter(at, |peering, context, now| peering.session_used(session, remote, context, now));
             }

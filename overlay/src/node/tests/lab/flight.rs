@@ -123,6 +123,7 @@ impl Lab {
                     let from = machine.remote;
                     self.fly(Flight { from, to: flight.from, bytes, ttl: None });
                 }
+                Inbound::Shaped(..) => panic!("no machine in this lab accepts shaping"),
                 Inbound::WireGuard => panic!("no machine in this lab speaks WireGuard"),
                 Inbound::Drop(reason) => return machine.node.drops().count(reason),
             }

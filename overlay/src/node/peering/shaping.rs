@@ -1,0 +1,150 @@
+//! Decides whether the packets to a peer are shaped, and over which paths. The workers do the shaping
+//! ([`crate::fastpath::Shaper`]).
+//!
+//! Shaping sleeps on paths that are short and clean, and on those that carry a high rate without loss.
+
+use super::{PeeringOutput, Transport};
+use crate::limits::{
+    FAST_BYTES_PER_SECOND, FAST_HOLD, FAST_PACKETS_PER_SECOND, FAST_REPAIR_SHARE, SHAPING_REVIEW_INTERVAL,
+};
+use crate::peer::Peer;
+use crate::peers::Peers;
+use crate::tables::ShapingFigures;
+use nat::{Diversion, Remote, SocketId};
+use std::time::Instant;
+use wire::{NodeId, Revision};
+
+/// The settings of shaping.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ShapingParams {
+    /// Whether to shape packets and to choose paths by measurement, and to let peers do so towards this node.
+    pub is_enabled: bool,
+    /// The open sockets of the uplinks that the owner combines ([`SocketId::uplink`]).
+    pub uplinks: Vec<SocketId>,
+}
+
+/// The choice of the path to a peer and the shaping of its packets, for people.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ShapingView {
+    /// Whether packets are shaped.
+    pub state: ShapingState,
+    /// Why they do not use the primary path.
+    pub diversion: Option<Diversion>,
+    /// The measurements.
+    pub figures: ShapingFigures,
+}
+
+/// Whether the packets to a peer are shaped.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ShapingState {
+    /// They are, over this many paths.
+    On(usize),
+    /// The path does not need it.
+    Asleep,
+    /// Shaping is switched off here.
+    #[default]
+    Off,
+    /// The peer has switched it off, or does not support it.
+    Refused,
+    /// The path needs two datagrams for a packet.
+    Narrow,
+}
+
+/// The decisions for one peer.
+#[derive(Debug, Default)]
+pub(crate) struct PeerShaping {
+    /// Whether the peer's latest pong has allowed shaping.
+    pub(crate) is_accepted: bool,
+    /// The paths of shaped packets; empty if they are not shaped.
+    pub(crate) paths: Vec<Remote>,
+    /// The path for packets, and the further ones on which packets of the peer are expected.
+    data_path: Option<Remote>,
+    pub(crate) alternatives: Vec<Remote>,
+    is_diverted: bool,
+    /// The time of the latest review of the rate, and the packets and the repairs until then.
+    reviewed: Option<(Instant, u64, u64)>,
+    fast_until: Option<Instant>,
+}
+
+impl ShapingParams {
+    /// Replaces the settings.
+    pub(crate) fn replace(&mut self, params: Self, peers: &mut Peers) {
+        if *self != params {
+            *self = params;
+            // Marks the peers, so that they are reviewed.
+            peers.values_mut().for_each(drop);
+        }
+    }
+
+    /// Whether to tell a peer that we accept shaped datagrams.
+    pub(super) fn accepts_from(&self, node: &NodeId, transport: &Transport) -> bool {
+        self.is_enabled && transport.revision_with(node) >= Revision::EIGHTH
+    }
+
+    pub(crate) fn view(&self, peer: &Peer) -> ShapingView {
+        let state = match peer.shaping.paths.len() {
+            _ if !self.is_enabled => ShapingState::Off,
+            _ if !peer.shaping.is_accepted => ShapingState::Refused,
+            0 if peer.path_mtu.mtu().is_narrow => ShapingState::Narrow,
+            0 => ShapingState::Asleep,
+            paths => ShapingState::On(paths),
+        };
+        ShapingView { state, diversion: peer.paths.diversion(), figures: peer.shared.shaping.load() }
+    }
+
+    /// Renews the decisions for a peer, and publishes them if they have changed.
+    pub(super) fn review(&self, node: NodeId, transport: &mut Transport, now: Instant) {
+        let is_enabled = self.accepts_from(&node, transport);
+        let Some(peer) = transport.peers.get_mut(&node) else { return };
+        let is_enabled = is_enabled && peer.shaping.is_accepted;
+        peer.paths.set_choice(is_enabled, &self.uplinks);
+        review_rate(peer, now);
+        let data_path = peer.paths.data_path();
+        // On a short path, shaping removes the queue that has woken it, and must continue while it does so.
+        let is_working = !peer.shaping.paths.is_empty() && peer.shared.shaping.load().is_saturated;
+        let is_needed = is_working || peer.paths.is_slow_or_lossy();
+        let is_fast = peer.shaping.fast_until.is_some_and(|until| now < until);
+        let mut paths = vec![];
+        if is_enabled && is_needed && !is_fast && !peer.path_mtu.mtu().is_narrow {
+            paths = peer.paths.combined(now);
+            paths.extend(data_path.filter(|_| paths.is_empty()));
+        }
+        let alternatives: Vec<Remote> =
+            peer.paths.alternatives().filter(|remote| peer.paths.is_expected(*remote)).collect();
+        let shaping = &mut peer.shaping;
+        if (&shaping.paths, shaping.data_path, &shaping.alternatives) == (&paths, data_path, &alternatives) {
+            return;
+        }
+        let before = std::mem::replace(&mut shaping.data_path, data_path);
+        let was_diverted = std::mem::replace(&mut shaping.is_diverted, peer.paths.diversion().is_some());
+        (shaping.paths, shaping.alternatives) = (paths, alternatives);
+        let moved = data_path.filter(|_| before != data_path && (was_diverted || shaping.is_diverted));
+        if let Some(remote) = moved {
+            transport.push(PeeringOutput::Moved(node, remote));
+        }
+        transport.push(PeeringOutput::TablesChanged);
+    }
+}
+
+/// Notes whether the packets to a peer are so many that shaping would cost more than it gains.
+fn review_rate(peer: &mut Peer, now: Instant) {
+    let measured = peer.shared.shaping.load();
+    let ((_, packets), repairs) = (peer.shared.packets(), measured.repairs);
+    let (since, packets_before, repairs_before) =
+        *peer.shaping.reviewed.get_or_insert((now, packets, repairs));
+    if now < since + SHAPING_REVIEW_INTERVAL {
+        return;
+    }
+    peer.shaping.reviewed = Some((now, packets, repairs));
+    let sent = (packets - packets_before) as f64;
+    let is_clean = (repairs - repairs_before) as f64 <= FAST_REPAIR_SHARE * sent;
+    let is_fast = sent >= FAST_PACKETS_PER_SECOND * now.saturating_duration_since(since).as_secs_f64();
+    // Packets that a queue has dropped do not count.
+    let is_carried = peer.shaping.paths.is_empty() || measured.rate >= FAST_BYTES_PER_SECOND;
+    if is_fast && is_carried && (is_clean || !peer.paths.is_slow_or_lossy()) && peer.shaping.paths.len() < 2 {
+        peer.shaping.fast_until = Some(now + FAST_HOLD);
+    }
+    if measured.is_saturated {
+        peer.paths.handle_saturation(measured.rate);
+    }
+}
