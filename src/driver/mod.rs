@@ -31,6 +31,7 @@ mod report;
 mod rotation;
 mod services;
 mod snapshots;
+pub mod speedtest;
 mod start;
 pub(crate) mod state;
 mod workloads;
@@ -378,6 +379,7 @@ impl Driver {
     pub fn problems(&self, view: &View) -> Vec<String> {
         let here = [self.files.problem(), self.discovery.dht_problem(view)];
         let here = here.into_iter().flatten().chain(self.reach.stream_problems(&self.node));
+        let here = here.chain(self.reach.uplink_problems());
         let certificates = self.node.certificate_problems(clock::now());
         // Only the first few are shown, and many services may fail at once.
         let services = self.services.problems();
@@ -585,10 +587,12 @@ impl Driver {
             self.host.handle_underlay_settings(&settings);
         }
         if has("addresses") {
-            self.reach.apply_settings(&settings);
             self.discovery.forget_seeds();
             self.discovery.resolve_names(&self.node, &self.host, &settings, false);
             self.node.handle_carriers(self.discovery.carriers(), clock::now());
+        }
+        if has("addresses") || has("shaping") {
+            self.reach.apply_settings(&settings);
             self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
         }
         if has("dns") {

@@ -8,7 +8,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Instant;
 
-use overlay::{DhtView, DropReason, Node, PortMappingView, Remote, StreamAddress};
+use overlay::{DhtView, DropReason, Node, PortMappingView, Remote, ShapingParams, SocketId, StreamAddress};
 use platform::clock;
 use platform::udp::Udp;
 use platform::underlay::Underlay;
@@ -42,6 +42,9 @@ pub(super) struct Reachability {
     stream_remotes: BTreeMap<u32, StreamAddress>,
     /// Why this machine's URL cannot work.
     url_problem: Option<String>,
+    shaping: config::Shaping,
+    /// The interfaces to combine that have no socket.
+    missing_uplinks: Vec<String>,
 }
 
 /// The name of a STUN server and its addresses.
@@ -79,13 +82,16 @@ impl Reachability {
             resolving: JoinSet::new(),
             streams: settings.stream.enabled.then(|| Streams::new(None)),
             url_problem: None,
+            shaping: settings.shaping.clone(),
+            missing_uplinks: vec![],
             stream_remotes: BTreeMap::new(),
         }
     }
 
-    /// Takes the advertised addresses of a new configuration. [`Self::refresh_addresses`] passes them to the Node.
+    /// Takes the advertised addresses and the uplinks of a new configuration. [`Self::refresh_addresses`] passes them to the Node.
     pub(super) fn apply_settings(&mut self, settings: &config::Settings) {
         self.advertised = advertised(settings);
+        self.shaping = settings.shaping.clone();
     }
 
     /// Accepts and dials streams as the configuration says, for the node's UDP `port`. Open streams continue.
@@ -141,8 +147,25 @@ impl Reachability {
         self.streams.as_ref()?.port()
     }
 
-    /// Updates the Node's list of addresses at which this machine can be dialled.
+    /// Opens sockets on the uplinks that the owner combines, and tells the Node how to shape.
+    fn refresh_uplinks(&mut self, udp: &Udp, node: &mut Node) {
+        let names = if self.shaping.enabled { &self.shaping.combine[..] } else { &[] };
+        let uplinks = udp.keep_uplinks(names);
+        let is_missing = |(number, _): &(u8, &String)| !uplinks.contains(&SocketId::uplink(*number, false));
+        self.missing_uplinks = (0..).zip(names).filter(is_missing).map(|(_, name)| name.clone()).collect();
+        node.handle_shaping(ShapingParams { is_enabled: self.shaping.enabled, uplinks });
+    }
+
+    /// One sentence per uplink that cannot be combined.
+    pub(super) fn uplink_problems(&self) -> impl Iterator<Item = String> {
+        self.missing_uplinks.iter().map(|name| {
+            format!("The interface {name} is missing, so it is not combined: connect it, or correct `shaping.combine`.")
+        })
+    }
+
+    /// Updates the Node's list of addresses at which this machine can be dialled, and its uplinks.
     pub(super) async fn refresh_addresses(&mut self, udp: &Udp, node: &mut Node) {
+        self.refresh_uplinks(udp, node);
         let local = match self.underlay.local_addresses(&self.interface).await {
             Ok(local) => local,
             Err(error) => return tracing::warn!("{error}; using the previous list of addresses"),

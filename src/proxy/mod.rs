@@ -33,7 +33,7 @@ pub(crate) mod header;
 mod https;
 mod limits;
 mod listening;
-mod socket;
+pub(crate) mod socket;
 mod tcp;
 #[cfg(test)]
 mod tests;

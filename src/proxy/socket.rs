@@ -11,7 +11,7 @@ use crate::stack;
 
 /// The two ends of a client's connection or datagrams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Flow {
+pub(crate) struct Flow {
     pub(super) source: SocketAddr,
     pub(super) destination: SocketAddr,
 }
@@ -24,14 +24,14 @@ impl Flow {
 }
 
 /// Waits for TCP clients.
-pub(super) enum TcpListener {
+pub(crate) enum TcpListener {
     System(tokio::net::TcpListener),
     Stack(stack::TcpListener),
 }
 
 impl TcpListener {
     /// Passes each client to `serve`, forever, which may spawn a task for it. Dropping the future aborts these tasks.
-    pub(super) async fn serve_all(&self, serve: impl Fn(Flow, Incoming, &mut JoinSet<()>)) {
+    pub(crate) async fn serve_all(&self, serve: impl Fn(Flow, Incoming, &mut JoinSet<()>)) {
         let accept = || self.next();
         accept_all(accept, |(flow, incoming), tasks| {
             if flow.is_admitted() {
@@ -58,7 +58,7 @@ impl TcpListener {
 }
 
 /// A client that wants to connect. Dropping this sends it a reset.
-pub(super) enum Incoming {
+pub(crate) enum Incoming {
     /// The system has already completed the handshake.
     System(ResetOnDrop),
     /// The SYN is unanswered, so a reset looks like a closed port.
@@ -66,7 +66,7 @@ pub(super) enum Incoming {
 }
 
 impl Incoming {
-    pub(super) fn accept(self) -> io::Result<ResetOnDrop> {
+    pub(crate) fn accept(self) -> io::Result<ResetOnDrop> {
         match self {
             Self::System(connection) => Ok(connection),
             Self::Stack(incoming) => Ok(ResetOnDrop::new(Connection::Stack(incoming.accept()?))),
@@ -75,11 +75,11 @@ impl Incoming {
 }
 
 /// A connection that is reset when it is dropped, or the process is killed: an interrupted transfer must not look complete.
-pub(super) struct ResetOnDrop(Option<Connection>);
+pub(crate) struct ResetOnDrop(Option<Connection>);
 
 impl ResetOnDrop {
     /// Also makes the connection send without delay, and end if the other side has vanished.
-    pub(super) fn new(connection: Connection) -> Self {
+    pub(crate) fn new(connection: Connection) -> Self {
         if let Connection::System(stream) = &connection {
             // These options are only optimizations.
             let _refused = platform::proxy::prepare(stream);
@@ -88,7 +88,7 @@ impl ResetOnDrop {
         Self(Some(connection))
     }
 
-    pub(super) fn connection(&mut self) -> &mut Connection {
+    pub(crate) fn connection(&mut self) -> &mut Connection {
         self.0.as_mut().expect("only `into_inner` takes the connection")
     }
 

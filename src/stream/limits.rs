@@ -54,8 +54,10 @@ pub(super) const EVENTS_MAX: usize = 128;
 pub(super) const QUEUE_LENGTH_MAX: usize = 512;
 /// Maximum number of bytes in one connection's queue: 100 ms at 20 Mbit/s. A longer queue would only add delay.
 pub(super) const QUEUE_BYTES_MAX: usize = 256 << 10;
-/// Maximum number of unsent bytes in the kernel, for the same reason.
-pub(super) const SEND_QUEUE_MAX: u32 = 64 << 10;
+/// Shaped packets stay in the queues of their flows while that queue has more bytes than this.
+pub(super) const BACKLOG_BYTES: usize = 2 << 10;
+/// Maximum number of unsent bytes in the kernel. A ping waits behind them, even while BBR sends only 6 KB per round trip.
+pub(super) const SEND_QUEUE_MAX: u32 = 8 << 10;
 /// Size of a connection's read buffer in bytes. It is allocated after the upgrade, and grows up to one datagram.
 pub(super) const READ_SIZE: usize = 8 << 10;
 /// Size of a connection's write buffer in bytes.

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use arc_swap::ArcSwap;
 use tokio::sync::{Notify, mpsc};
 
-use super::limits::{DATAGRAM_LENGTH_MAX, QUEUE_BYTES_MAX, QUEUE_LENGTH_MAX};
+use super::limits::{BACKLOG_BYTES, DATAGRAM_LENGTH_MAX, QUEUE_BYTES_MAX, QUEUE_LENGTH_MAX};
 
 /// The reason why a datagram was not queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -48,6 +48,12 @@ impl StreamSender {
             self.dropped.fetch_add(1, Relaxed);
         }
         queued
+    }
+
+    /// Whether datagrams wait in the queue of a stream, so that a sender with its own queue should keep the next ones.
+    #[must_use]
+    pub fn has_backlog(&self, number: u32) -> bool {
+        self.table.load().get(&number).is_some_and(|queue| queue.bytes.load(Relaxed) > BACKLOG_BYTES)
     }
 
     /// The number of datagrams that [`StreamSender::try_send`] has rejected, on all streams since the start.

@@ -89,8 +89,8 @@ impl<D: Device> Worker<D> {
             verdict = inbound(&self.shared.tables.load(), datagram, remote);
         }
         buffers.load.other_datagrams +=
-            u32::from(!matches!(verdict, Inbound::Packet(..) | Inbound::Forward(..)));
-        let Buffers { received, coalescer, sending, .. } = buffers;
+            u32::from(!matches!(verdict, Inbound::Packet(..) | Inbound::Shaped(..) | Inbound::Forward(..)));
+        let Buffers { received, coalescer, sending, shaping, .. } = buffers;
         let notify = |(input, remote)| self.notify_node(ToNode::Slow(input, remote));
         match verdict {
             Inbound::Packet(mut opened, notice) => {
@@ -105,6 +105,10 @@ impl<D: Device> Worker<D> {
                     self.deliver_opened(tables, &opened, &mut bytes, coalescer, sending);
                     self.write_merged(coalescer, &mut bytes);
                 }
+                notice.into_iter().for_each(notify);
+            }
+            Inbound::Shaped(arrival, notice) => {
+                shaping.arrivals.push(*arrival);
                 notice.into_iter().for_each(notify);
             }
             Inbound::Slow(input, remote) => notify((input, remote)),

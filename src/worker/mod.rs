@@ -17,6 +17,7 @@ mod outbound;
 mod pacing;
 mod pool;
 mod ports;
+mod shaping;
 mod streamed;
 pub mod vwire_devices;
 mod vwires;
@@ -29,7 +30,7 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::{Result, anyhow};
 use arc_swap::ArcSwap;
-use overlay::fastpath::{Coalescer, Joins, Opened, RUN_MAX, SegmentBatches, SlowInput};
+use overlay::fastpath::{Arrival, Coalescer, Joins, Opened, RUN_MAX, SegmentBatches, SlowInput};
 use overlay::{DropReason, Drops, Node, Port, Remote, Tables};
 use wire::icmp::Unreachable;
 use wire::offload::OFFLOAD_LENGTH;
@@ -41,6 +42,7 @@ use pacing::{Load, PAUSE, Priority};
 use platform::device::{Device, Offloads};
 use platform::poll::{Poll, Ready, Wake};
 use platform::udp::{Lane as FurtherLane, ReceiveBuffers, SEGMENT_BATCHES_MAX, Udp};
+use shaping::{Shaping, Shard};
 use vwire_devices::Devices;
 use wire::limiter::PrefixLimiter;
 
@@ -84,6 +86,8 @@ pub(crate) enum ToWorker {
     Broadcast(Vec<u8>, Vec<usize>),
     /// A packet that arrived over TCP, and its position in the bytes.
     Received(Opened, Vec<u8>),
+    /// A shaped datagram that arrived over TCP.
+    Shaped(Box<Arrival>),
     /// A packet that cannot be delivered.
     Unreachable(Vec<u8>, Unreachable),
 }
@@ -109,6 +113,7 @@ pub(crate) struct Shared {
     pub(crate) stun_budget: Mutex<PrefixLimiter>,
     /// Limits the ICMP errors for other machines behind this one (RFC 4443 section 2.4 f).
     pub(crate) report_budget: Mutex<PrefixLimiter>,
+    shards: Box<[Mutex<Shard>]>,
     to_worker: mpsc::SyncSender<ToWorker>,
     /// One for each worker, by its number.
     pub(crate) wakes: Box<[Wake]>,
@@ -134,6 +139,7 @@ impl Shared {
             streams,
             too_long_reported: AtomicBool::new(false),
             guests,
+            shards: shaping::shards(workers, &node.drops()),
             to_worker,
             devices: Arc::new(Devices::new(workers)?),
             asks_stun: !settings.stun.servers.is_empty(),
@@ -229,6 +235,7 @@ struct Buffers {
     received: ReceiveBuffers,
     coalescer: Coalescer,
     sending: Sending,
+    shaping: Shaping,
     load: Load,
 }
 
@@ -239,7 +246,7 @@ struct Sending {
 }
 
 impl Buffers {
-    fn new(offloads: Offloads) -> Self {
+    fn new(offloads: Offloads, shards: usize) -> Self {
         let joins = match offloads {
             Offloads::None => Joins::Nothing,
             Offloads::Tcp => Joins::Tcp,
@@ -250,6 +257,7 @@ impl Buffers {
             received: ReceiveBuffers::new(),
             coalescer: Coalescer::with_room_for(BATCH_CAPACITY, joins),
             sending: Sending { batches: SegmentBatches::new(), guest: Scratch::default() },
+            shaping: Shaping::new(shards),
             load: Load::default(),
         }
     }
@@ -258,7 +266,7 @@ impl Buffers {
 impl<D: Device> Worker<D> {
     /// Moves packets until the worker is stopped or the interface is gone.
     fn run(&self) -> Result<()> {
-        let mut buffers = Buffers::new(self.device.offloads());
+        let mut buffers = Buffers::new(self.device.offloads(), self.shared.shards.len());
         let wake = &self.shared.wakes[self.lane.number()];
         let mut poll = match &self.lane {
             Lane::First(_) => Poll::new(Some(self.device.readiness()), &self.shared.udp, wake)?,
@@ -267,7 +275,7 @@ impl<D: Device> Worker<D> {
         poll.add_vwires(self.shared.devices.join(self.lane.number()))?;
         let mut priority = self.shared.is_realtime.then(|| Priority::set(true));
         while !self.shared.stop.load(Relaxed) {
-            let ready = poll.wait(None)?;
+            let ready = poll.wait(buffers.shaping.timeout())?;
             self.round(&self.shared.tables.load(), ready, &mut buffers)?;
             if let Some(priority) = &mut priority {
                 priority.finish_round(&buffers.load);
@@ -286,6 +294,7 @@ impl<D: Device> Worker<D> {
         for &(socket, family) in ready.sockets {
             self.drain_udp(tables, socket, family, buffers);
         }
+        self.shape(buffers);
         // A session may have been published during this round, before a packet for it was queued.
         let tables = &self.shared.tables.load();
         // The kernel answers pings and TCP segments during our write, so replies can leave in the same round.
@@ -299,6 +308,7 @@ impl<D: Device> Worker<D> {
         if ready.vwires {
             self.drain_vwires(buffers);
         }
+        self.shape(buffers);
         self.flush(&mut buffers.sending);
         Ok(())
     }
@@ -314,6 +324,11 @@ impl<D: Device> Worker<D> {
                     let Buffers { coalescer, sending, .. } = &mut *buffers;
                     self.deliver_opened(tables, &opened, &mut bytes, coalescer, sending);
                     self.write_merged(coalescer, &mut bytes);
+                }
+                ToWorker::Shaped(arrival) => {
+                    // Its length is unknown here, but the round counts as answered.
+                    buffers.load.received_bytes += 1;
+                    buffers.shaping.arrivals.push(*arrival);
                 }
                 ToWorker::Unreachable(packet, reason) => {
                     self.refuse(tables, &packet, reason, &mut buffers.sending);

@@ -9,9 +9,11 @@ use super::{Shared, ToWorker};
 impl Shared {
     /// Processes a datagram as a worker does for UDP. Returns the input for the Node, if there is one.
     pub(crate) fn receive_streamed(&self, remote: Remote, mut bytes: Vec<u8>) -> Option<(SlowInput, Remote)> {
-        let (packet, notice) = match inbound(&self.tables.load_full(), &mut bytes, remote) {
-            Inbound::Packet(opened, notice) => (Some((opened, bytes)), notice),
-            Inbound::Fragment(packet, notice) => (packet, notice),
+        let received = |(opened, bytes)| ToWorker::Received(opened, bytes);
+        let (message, notice) = match inbound(&self.tables.load_full(), &mut bytes, remote) {
+            Inbound::Packet(opened, notice) => (Some(received((opened, bytes))), notice),
+            Inbound::Fragment(packet, notice) => (packet.map(received), notice),
+            Inbound::Shaped(arrival, notice) => (Some(ToWorker::Shaped(arrival)), notice),
             Inbound::Slow(input, remote) => return Some((input, remote)),
             Inbound::Forward(to, notice) => {
                 self.send(to, &bytes);
@@ -31,8 +33,8 @@ impl Shared {
                 return None;
             }
         };
-        if let Some((opened, bytes)) = packet {
-            self.queue(ToWorker::Received(opened, bytes));
+        if let Some(message) = message {
+            self.queue(message);
             self.wake_first();
         }
         notice
