@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use api::{Named, NatProfile, NetcheckReply, PathKind, PortAllocation, WhyReply};
+use api::{Named, NatProfile, NetcheckReply, PathChoice, PathKind, PortAllocation, ShapingState, WhyReply};
 use clap::Subcommand;
 use cmdline::{Context, Failure};
 use serde::Serialize;
@@ -183,11 +183,15 @@ fn why_lines(reply: &WhyReply, screen: Screen) -> Vec<Line> {
     let mut lines = vec![headline(reply).into(), Line::default()];
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
-    if reply.path.as_ref().is_none_or(|path| path.kind() != PathKind::Direct) {
+    let is_chosen = reply.shaping.is_some_and(|shaping| shaping.choice() != PathChoice::Usual);
+    if is_chosen || reply.path.as_ref().is_none_or(|path| path.kind() != PathKind::Direct) {
         row("reason", reply.reason.clone());
     }
     for (at, advice) in reply.advice.iter().enumerate() {
         row(if at == 0 { "to do" } else { "or" }, advice.clone());
+    }
+    if let Some(shaping) = &reply.shaping {
+        row("shaping", describe_shaping(shaping, &reply.node));
     }
     row("NAT here", nat(reply.local_nat.as_ref()));
     row("NAT there", nat(reply.remote_nat.as_ref()));
@@ -200,6 +204,26 @@ fn why_lines(reply: &WhyReply, screen: Screen) -> Vec<Line> {
         lines.extend(attempts(reply, screen));
     }
     lines
+}
+
+/// Example: `on: 42.3 Mbit/s to b, loss 1 %, queue 8.1 ms, repairs 1203`.
+fn describe_shaping(shaping: &api::Shaping, node: &str) -> String {
+    let state = match shaping.state() {
+        ShapingState::On => "on".to_owned(),
+        ShapingState::Asleep => "not needed on this path".to_owned(),
+        ShapingState::Off => "off on this machine (`shaping.enabled`)".to_owned(),
+        ShapingState::Refused => format!("{node} has switched it off, or needs an upgrade"),
+        ShapingState::Narrow => "not possible, because the path's MTU is below 1280".to_owned(),
+        ShapingState::Unspecified => "not known".to_owned(),
+    };
+    let figures = [
+        shaping.rate_bytes_per_s.map(|rate| format!("{} to {node}", text::mbit(rate as f64 * 8e-6))),
+        shaping.loss_ppm.map(|ppm| format!("loss {}", text::per_mille(ppm.saturating_add(500) / 1000))),
+        shaping.queue_ms.map(|queue| format!("queue {}", text::milliseconds(queue))),
+        (shaping.repairs > 0).then(|| format!("repairs {}", shaping.repairs)),
+    ];
+    let figures = figures.into_iter().flatten().collect::<Vec<_>>().join(", ");
+    if figures.is_empty() { state } else { format!("{state}: {figures}") }
 }
 
 /// Example: `b: via c (RTT 12.4 ms, loss 0 %)`.

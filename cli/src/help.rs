@@ -21,7 +21,7 @@ const OTHERS: [Group; 10] = [
     ("Phones, subnets, internet", &["guest", "route", "exit", "broadcast"]),
     ("Control access", &["policy", "can", "network"]),
     ("Watch the network", &["peers", "top", "web", "metrics"]),
-    ("Find faults", &["doctor", "netcheck", "why", "bug-report"]),
+    ("Find faults", &["doctor", "netcheck", "why", "speedtest", "bug-report"]),
     ("Back up and replace keys", &["recovery", "rotate-key"]),
     ("For your own programs", &["forward", "nc", "whois", "record", "dht-node"]),
     ("Set up this machine", &["install", "uninstall", "reload", "completions", "version"]),

@@ -40,6 +40,7 @@ mod rotation;
 mod route;
 mod service;
 mod shares;
+mod speedtest;
 mod status;
 mod swarm;
 #[cfg(test)]
@@ -84,6 +85,7 @@ enum Command {
     Machines(machines::Command),
     Top(top::Top),
     Ping(ping::Ping),
+    Speedtest(speedtest::Speedtest),
     #[command(flatten)]
     Diagnosis(diagnosis::Command),
     Doctor(doctor::Doctor),
@@ -216,6 +218,7 @@ fn dispatch(
         Command::Machines(command) => command.run(context),
         Command::Top(command) => command.run(context),
         Command::Ping(command) => command.run(context),
+        Command::Speedtest(command) => command.run(context),
         Command::Diagnosis(command) => command.run(context),
         Command::Doctor(command) => command.run(context),
         Command::BugReport(command) => command.run(context),

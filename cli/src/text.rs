@@ -35,6 +35,16 @@ pub(super) fn per_mille(share: u32) -> String {
     }
 }
 
+/// Formats a rate in Mbit/s with a useful precision: 0.35, 42.3, 940.
+pub(super) fn mbit(rate: f64) -> String {
+    let decimals = match rate {
+        ..1.0 => 2,
+        ..100.0 => 1,
+        _ => 0,
+    };
+    format!("{rate:.decimals$} Mbit/s")
+}
+
 /// Formats bytes in decimal units.
 #[expect(clippy::cast_precision_loss, reason = "one decimal is shown of them")]
 pub(super) fn bytes(count: u64) -> String {

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use cmdline::configuration::ConfigFile;
-use hopmesh::driver::{Driver, Event, Shutdown};
+use hopmesh::driver::{Driver, Event, Shutdown, speedtest};
 use overlay::{InviteRequest, RegoRequest, View};
 use platform::clock;
 use platform::descriptor_store::Inherited;
@@ -35,6 +35,7 @@ pub(crate) struct Daemon {
     pub(crate) reload: Reload,
     pub(crate) renaming: Renaming,
     pub(crate) new_guests: NewGuests,
+    speedtest: speedtest::Server,
     viewers: Viewers,
     supervisor: Supervisor,
     /// The running evaluation of Rego documents, if any.
@@ -68,6 +69,7 @@ pub(crate) async fn run(
     }));
     let (shutdown, reply) = loop {
         daemon.apply_changes().await;
+        daemon.speedtest.configure(&daemon.driver);
         if let Some(ending) = daemon.ending.take() {
             break ending;
         }
@@ -83,9 +85,9 @@ pub(crate) async fn run(
         }
         daemon.handle_next(&mut jobs, &mut signals).await;
     };
-    let Daemon { mut driver, mut vwires, supervisor, local_proxy, .. } = daemon;
+    let Daemon { mut driver, mut vwires, supervisor, local_proxy, speedtest, .. } = daemon;
     // While sessions exist, the other ends still learn that their connections are closed.
-    drop(local_proxy);
+    drop((local_proxy, speedtest));
     if shutdown != Shutdown::Restart {
         // First, so that every neighbour gets the withdrawals of guests at once.
         driver.node.begin_close(clock::now());
@@ -123,6 +125,7 @@ impl Daemon {
             local_proxy: LocalProxy::default(),
             renaming: Renaming::default(),
             new_guests: NewGuests::default(),
+            speedtest: speedtest::Server::default(),
             viewers: Viewers::default(),
             supervisor: Supervisor::from_environment(),
             rego: JoinSet::new(),

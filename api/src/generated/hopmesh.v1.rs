@@ -1400,6 +1400,38 @@ pub struct Peer {
     /// Whether a member has admitted it, and no admin has confirmed that yet.
     #[prost(bool, tag = "18")]
     pub is_provisional: bool,
+    /// The choice of the path and the shaping of the packets to the peer; absent without a path.
+    #[prost(message, optional, tag = "19")]
+    pub shaping: ::core::option::Option<Shaping>,
+}
+/// The choice of the path to a peer, and the queueing and repair of the packets on it.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Shaping {
+    /// Why packets take this path.
+    #[prost(enumeration = "PathChoice", tag = "1")]
+    #[serde(serialize_with = "crate::json::name::<PathChoice, _>")]
+    pub choice: i32,
+    /// Whether they are shaped, or why not.
+    #[prost(enumeration = "ShapingState", tag = "2")]
+    #[serde(serialize_with = "crate::json::name::<ShapingState, _>")]
+    pub state: i32,
+    /// Number of paths over which they are spread; 0 unless they are shaped.
+    #[prost(uint32, tag = "3")]
+    pub paths: u32,
+    /// Bytes that arrived at the peer in the last second, with the outer headers; absent without recent shaped packets.
+    #[prost(uint64, optional, tag = "4")]
+    pub rate_bytes_per_s: ::core::option::Option<u64>,
+    /// Datagrams per million that were lost on the way there, before repair; absent like the rate.
+    #[prost(uint32, optional, tag = "5")]
+    pub loss_ppm: ::core::option::Option<u32>,
+    /// Milliseconds that the latest datagram has waited in queues on the way; absent like the rate.
+    #[prost(double, optional, tag = "6")]
+    #[serde(serialize_with = "crate::json::rounded")]
+    pub queue_ms: ::core::option::Option<f64>,
+    /// TCP segments that were retransmitted inside the tunnel since the daemon started.
+    #[prost(uint64, tag = "7")]
+    pub repairs: u64,
 }
 /// The path of packets to a peer.
 #[derive(serde::Serialize)]
@@ -1731,6 +1763,9 @@ pub struct WhyReply {
     /// Ways to get a direct path, one per sentence. Each is sufficient.
     #[prost(string, repeated, tag = "9")]
     pub advice: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The choice of the path and the shaping of the packets; absent without a path.
+    #[prost(message, optional, tag = "10")]
+    pub shaping: ::core::option::Option<Shaping>,
 }
 /// One attempt to find a direct path.
 #[derive(serde::Serialize)]
@@ -1791,6 +1826,123 @@ pub struct PingReply {
     /// The path on which the answer arrived.
     #[prost(message, optional, tag = "5")]
     pub path: ::core::option::Option<Path>,
+}
+/// Request for a speed test in one direction.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpeedtestRequest {
+    /// Name, mesh address or ID prefix of the node.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub node: ::prost::alloc::string::String,
+    /// Whether to send to that node, instead of receiving from it.
+    #[prost(bool, tag = "2")]
+    pub is_upload: bool,
+    /// Duration in seconds, from 1 to 60.
+    #[prost(uint32, tag = "3")]
+    pub duration_s: u32,
+}
+/// The progress of a speed test. The last message has its result.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct SpeedtestReply {
+    /// Seconds since the start.
+    #[prost(double, tag = "1")]
+    #[serde(serialize_with = "crate::json::rounded")]
+    pub elapsed_s: f64,
+    /// Bytes of payload that have arrived since then.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+}
+/// Why packets take their path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum PathChoice {
+    /// Unknown.
+    Unspecified = 0,
+    /// It is the most direct one that works.
+    Usual = 1,
+    /// The usual path loses more packets.
+    Loss = 2,
+    /// The usual path has a longer round trip.
+    Delay = 3,
+    /// The usual path has stopped answering.
+    Stall = 4,
+    /// The owner of one of the two machines combines its uplinks.
+    Combined = 5,
+}
+impl PathChoice {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "PATH_CHOICE_UNSPECIFIED",
+            Self::Usual => "PATH_CHOICE_USUAL",
+            Self::Loss => "PATH_CHOICE_LOSS",
+            Self::Delay => "PATH_CHOICE_DELAY",
+            Self::Stall => "PATH_CHOICE_STALL",
+            Self::Combined => "PATH_CHOICE_COMBINED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PATH_CHOICE_UNSPECIFIED" => Some(Self::Unspecified),
+            "PATH_CHOICE_USUAL" => Some(Self::Usual),
+            "PATH_CHOICE_LOSS" => Some(Self::Loss),
+            "PATH_CHOICE_DELAY" => Some(Self::Delay),
+            "PATH_CHOICE_STALL" => Some(Self::Stall),
+            "PATH_CHOICE_COMBINED" => Some(Self::Combined),
+            _ => None,
+        }
+    }
+}
+/// Whether the packets to a peer are shaped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ShapingState {
+    /// Unknown.
+    Unspecified = 0,
+    /// They are.
+    On = 1,
+    /// The path does not need it: it is short or fast, and loses nothing.
+    Asleep = 2,
+    /// Shaping is switched off on this machine.
+    Off = 3,
+    /// The peer has switched it off, or has an older version.
+    Refused = 4,
+    /// The path is so narrow that packets are split in two datagrams, which cannot be shaped.
+    Narrow = 5,
+}
+impl ShapingState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SHAPING_STATE_UNSPECIFIED",
+            Self::On => "SHAPING_STATE_ON",
+            Self::Asleep => "SHAPING_STATE_ASLEEP",
+            Self::Off => "SHAPING_STATE_OFF",
+            Self::Refused => "SHAPING_STATE_REFUSED",
+            Self::Narrow => "SHAPING_STATE_NARROW",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SHAPING_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "SHAPING_STATE_ON" => Some(Self::On),
+            "SHAPING_STATE_ASLEEP" => Some(Self::Asleep),
+            "SHAPING_STATE_OFF" => Some(Self::Off),
+            "SHAPING_STATE_REFUSED" => Some(Self::Refused),
+            "SHAPING_STATE_NARROW" => Some(Self::Narrow),
+            _ => None,
+        }
+    }
 }
 /// State of the connection to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -2255,6 +2407,32 @@ pub mod diagnosis_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Diagnosis", "Ping"));
             self.inner.unary(req, path, codec).await
         }
+        /// Fills the link to or from a node with one TCP stream, and reports the progress several times a second. Fails with
+        /// FAILED_PRECONDITION if the access policy or that node does not allow it.
+        pub async fn speedtest(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SpeedtestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::SpeedtestReply>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Diagnosis/Speedtest",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Diagnosis", "Speedtest"));
+            self.inner.server_streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2300,6 +2478,18 @@ pub mod diagnosis_server {
             &self,
             request: tonic::Request<super::PingRequest>,
         ) -> std::result::Result<tonic::Response<super::PingReply>, tonic::Status>;
+        /// Server streaming response type for the Speedtest method.
+        type SpeedtestStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::SpeedtestReply, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Fills the link to or from a node with one TCP stream, and reports the progress several times a second. Fails with
+        /// FAILED_PRECONDITION if the access policy or that node does not allow it.
+        async fn speedtest(
+            &self,
+            request: tonic::Request<super::SpeedtestRequest>,
+        ) -> std::result::Result<tonic::Response<Self::SpeedtestStream>, tonic::Status>;
     }
     /// Shows the state of the node and explains its connectivity. Changes nothing.
     #[derive(Debug)]
@@ -2634,6 +2824,52 @@ pub mod diagnosis_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Diagnosis/Speedtest" => {
+                    #[allow(non_camel_case_types)]
+                    struct SpeedtestSvc<T: Diagnosis>(pub Arc<T>);
+                    impl<
+                        T: Diagnosis,
+                    > tonic::server::ServerStreamingService<super::SpeedtestRequest>
+                    for SpeedtestSvc<T> {
+                        type Response = super::SpeedtestReply;
+                        type ResponseStream = T::SpeedtestStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SpeedtestRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Diagnosis>::speedtest(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SpeedtestSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12388,6 +12624,30 @@ impl crate::Named for ExitState {
             Self::Unreachable => "unreachable",
             Self::NotAnExit => "not-an-exit",
             Self::Removed => "removed",
+        }
+    }
+}
+impl crate::Named for PathChoice {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "unknown",
+            Self::Usual => "usual",
+            Self::Loss => "loss",
+            Self::Delay => "delay",
+            Self::Stall => "stall",
+            Self::Combined => "combined",
+        }
+    }
+}
+impl crate::Named for ShapingState {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "unknown",
+            Self::On => "on",
+            Self::Asleep => "asleep",
+            Self::Off => "off",
+            Self::Refused => "refused",
+            Self::Narrow => "narrow",
         }
     }
 }

@@ -61,6 +61,7 @@ fn netcheck() -> api::NetcheckReply {
 fn why() -> api::WhyReply {
     let hops = vec![text("c")];
     api::WhyReply {
+        shaping: None,
         node: text("b"),
         id: text("b0"),
         path: Some(api::Path { hops, loss_per_mille: Some(0), ..path(api::PathKind::Via) }),
@@ -163,6 +164,7 @@ fn why_as_json() {
             "next_attempt_s": 250.0,
             "reason": "both NATs are hard",
             "advice": ["Forward a port.", "Give both IPv6."],
+            "shaping": null,
             "access": [],
         })
     );

@@ -15,17 +15,17 @@ fn status_and_peers() {
         { "name": "c", "id": "c0c1", "addresses": ["10.7.0.3", "fd12::3"], "state": "offline", "path": none,
           "rx_bytes": 0, "tx_bytes": 0, "rx_packets": 0, "tx_packets": 0, "last_handshake_s": null,
           "clock_ahead_s": null, "revision": null, "revision_lowest": null, "revision_highest": null, "post_quantum": null,
-          "is_online": false, "last_seen_s": null, "is_provisional": false },
+          "is_online": false, "last_seen_s": null, "is_provisional": false, "shaping": null },
         { "name": "b", "id": "b0b1b2b3b4b5b6b7", "addresses": ["10.7.0.2", "fd12::2"], "state": "connected",
           "path": { "kind": "direct", "remote": "203.0.113.5:41641", "rtt_ms": 0.812, "loss_per_mille": 15, "mtu": 1440,
                     "hops": [], "pending": false },
           "rx_bytes": 1_250_000, "tx_bytes": 812, "rx_packets": 900, "tx_packets": 8, "last_handshake_s": 61.5,
           "clock_ahead_s": null, "revision": null, "revision_lowest": null, "revision_highest": null, "post_quantum": null,
-          "is_online": false, "last_seen_s": null, "is_provisional": false },
+          "is_online": false, "last_seen_s": null, "is_provisional": false, "shaping": null },
         { "name": "d", "id": "d0d1", "addresses": ["10.7.0.4", "fd12::4"], "state": "revoked", "path": none,
           "rx_bytes": 0, "tx_bytes": 0, "rx_packets": 0, "tx_packets": 0, "last_handshake_s": null,
           "clock_ahead_s": null, "revision": null, "revision_lowest": null, "revision_highest": null, "post_quantum": null,
-          "is_online": false, "last_seen_s": null, "is_provisional": false },
+          "is_online": false, "last_seen_s": null, "is_provisional": false, "shaping": null },
     ]);
     let done = daemon.run(&["status", "--json"]);
     assert_eq!((done.code, done.err.as_str()), (0, ""));

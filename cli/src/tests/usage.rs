@@ -24,6 +24,7 @@ const COMMANDS: &[&[&str]] = &[
     &["demote", "b"],
     &["top"],
     &["ping", "b"],
+    &["speedtest", "b"],
     &["netcheck"],
     &["why", "b"],
     &["doctor"],

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use api::{Named, Peer, StatusReply};
+use api::{Named, PathChoice, Peer, StatusReply};
 use crossterm::event::{KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 
 use crate::observe::{is_usable, path};
@@ -35,11 +35,12 @@ pub(super) enum Column {
     BytesOut,
     PacketsIn,
     PacketsOut,
+    Repairs,
 }
 
 impl Column {
     /// All columns, from left to right.
-    pub(super) const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::Name,
         Self::Path,
         Self::RoundTrip,
@@ -48,6 +49,7 @@ impl Column {
         Self::BytesOut,
         Self::PacketsIn,
         Self::PacketsOut,
+        Self::Repairs,
     ];
 
     fn neighbour(self, step: isize) -> Self {
@@ -68,6 +70,7 @@ pub(super) struct Rates {
     pub(super) bytes_out: f64,
     pub(super) packets_in: f64,
     pub(super) packets_out: f64,
+    pub(super) repairs: f64,
 }
 
 /// A row of the list.
@@ -161,6 +164,7 @@ impl Model {
             bytes_out: a.bytes_out + b.bytes_out,
             packets_in: a.packets_in + b.packets_in,
             packets_out: a.packets_out + b.packets_out,
+            repairs: a.repairs + b.repairs,
         };
         self.rows.iter().filter_map(|row| row.rates).reduce(sum)
     }
@@ -198,6 +202,7 @@ fn compare(column: Column, a: &Row, b: &Row) -> Ordering {
         Column::BytesOut => figures(&|row| row.rates.map(|rates| rates.bytes_out)),
         Column::PacketsIn => figures(&|row| row.rates.map(|rates| rates.packets_in)),
         Column::PacketsOut => figures(&|row| row.rates.map(|rates| rates.packets_out)),
+        Column::Repairs => figures(&|row| row.rates.map(|rates| rates.repairs)),
     }
 }
 
@@ -215,13 +220,23 @@ fn headline(status: &StatusReply) -> String {
 fn row(peer: &Peer, before: Option<&Sample>, now: Instant) -> Row {
     let is_reached = peer.path.as_ref().is_some_and(is_usable);
     let way = if is_reached { path(peer.path.as_ref()) } else { peer.state().name().to_owned() };
+    let shaping = peer.shaping.unwrap_or_default();
+    let way = match shaping.choice() {
+        PathChoice::Loss => format!("{way} (less loss)"),
+        PathChoice::Delay => format!("{way} (less delay)"),
+        PathChoice::Stall => format!("{way} (fallback)"),
+        PathChoice::Combined => format!("{} uplinks combined", shaping.paths),
+        PathChoice::Usual | PathChoice::Unspecified => way,
+    };
+    // The shaper counts every datagram, and probes are only a sample.
+    let shaped_loss = shaping.loss_ppm.map(|ppm| ppm.saturating_add(500) / 1000);
     Row {
         name: clean(&peer.name),
         id: peer.id.clone(),
         path: clean(&way),
         is_reached,
         round_trip_ms: peer.path.as_ref().and_then(|path| path.rtt_ms),
-        loss_per_mille: peer.path.as_ref().and_then(|path| path.loss_per_mille),
+        loss_per_mille: shaped_loss.or_else(|| peer.path.as_ref()?.loss_per_mille),
         rates: before.and_then(|before| rates(before, peer, now)),
     }
 }
@@ -231,7 +246,9 @@ fn rates(before: &Sample, peer: &Peer, now: Instant) -> Option<Rates> {
     let elapsed = Some(now.saturating_duration_since(before.at)).filter(|elapsed| *elapsed >= SAMPLE_MIN)?;
     let earlier = before.peers.get(&peer.id)?;
     let rate = |now: u64, then: u64| Some(now.checked_sub(then)? as f64 / elapsed.as_secs_f64());
+    let repairs = earlier.shaping.zip(peer.shaping).and_then(|(then, now)| rate(now.repairs, then.repairs));
     Some(Rates {
+        repairs: repairs.unwrap_or(0.0),
         bytes_in: rate(peer.rx_bytes, earlier.rx_bytes)?,
         bytes_out: rate(peer.tx_bytes, earlier.tx_bytes)?,
         packets_in: rate(peer.rx_packets, earlier.rx_packets)?,

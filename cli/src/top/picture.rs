@@ -14,13 +14,14 @@ use crate::text;
 type ColumnLayout = (Column, &'static str, u16);
 
 /// The columns by priority.
-const COLUMNS: [ColumnLayout; 8] = [
+const COLUMNS: [ColumnLayout; 9] = [
     (Column::Name, "NAME", 10),
     (Column::Path, "PATH", 12),
     (Column::BytesIn, "IN/s", 8),
     (Column::BytesOut, "OUT/s", 8),
     (Column::RoundTrip, "RTT", 7),
     (Column::Loss, "LOSS", 6),
+    (Column::Repairs, "REPAIR/s", 9),
     (Column::PacketsIn, "PKT IN", 7),
     (Column::PacketsOut, "PKT OUT", 8),
 ];
@@ -152,6 +153,7 @@ fn shown(column: Column, row: &Row) -> String {
         Column::BytesOut => row.rates.map(|rates| bytes(rates.bytes_out)),
         Column::PacketsIn => row.rates.map(|rates| count(rates.packets_in)),
         Column::PacketsOut => row.rates.map(|rates| count(rates.packets_out)),
+        Column::Repairs => row.rates.map(|rates| count(rates.repairs)),
     })
 }
 

@@ -66,7 +66,7 @@ fn renders_an_80_by_24_screen() {
 #[test]
 fn narrow_screens_show_only_the_most_important_columns() {
     let (model, _) = shown();
-    for (width, last) in [(120, "PKT OUT"), (80, "PKT IN"), (60, "OUT/s"), (23, "PATH"), (9, "NAME▲")] {
+    for (width, last) in [(120, "REPAIR/s"), (80, "PKT IN"), (60, "OUT/s"), (23, "PATH"), (9, "NAME▲")] {
         let lines = picture(&model, width, 24);
         assert!(lines[4].ends_with(last), "{width}: {lines:#?}");
     }
@@ -139,7 +139,7 @@ fn left_and_right_select_the_sort_column_and_r_reverses_it() {
     for _ in 0..3 {
         press(&mut model, KeyCode::Left);
     }
-    assert!(picture(&model, 80, 24)[4].ends_with("PKT OUT▼"), "the column selection must wrap around");
+    assert!(picture(&model, 80, 24)[4].ends_with("REPAIR/s▼"), "the column selection must wrap around");
     assert_eq!(names(&model), ["b", "c", "d"]);
 }
 

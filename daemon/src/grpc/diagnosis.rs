@@ -1,6 +1,7 @@
 //! The state of the node and its connectivity. `status` and `netcheck` convert the Node's views to messages.
 
 mod netcheck;
+mod speedtest;
 mod status;
 
 use std::time::Duration;
@@ -10,9 +11,9 @@ use overlay::{CommandError, Selected};
 use platform::clock;
 use tonic::{Request, Response, Status};
 
-pub(crate) use self::status::{roles, status};
+pub(crate) use self::status::{path_choice, roles, status};
 use super::convert::{self, invalid, milliseconds, parse_node};
-use super::{Reply, viewers};
+use super::{Replies, Reply, viewers};
 use crate::control_thread::ControlThread;
 use crate::telemetry;
 
@@ -21,6 +22,8 @@ const PING_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 #[tonic::async_trait]
 impl api::diagnosis_server::Diagnosis for ControlThread {
+    type SpeedtestStream = Replies<api::SpeedtestReply>;
+
     async fn status(&self, call: Request<api::StatusRequest>) -> Reply<api::StatusReply> {
         let api::StatusRequest { former_members } = call.into_inner();
         let status = if self.is_viewer { viewers::visible_status } else { status };
@@ -62,6 +65,10 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
             rtt_ms: milliseconds(pong.round_trip),
             path: Some(status::path(&pong.path, Some(pong.round_trip), None, None, &reachability)),
         }))
+    }
+
+    async fn speedtest(&self, call: Request<api::SpeedtestRequest>) -> Reply<Self::SpeedtestStream> {
+        speedtest::start(self, call.into_inner()).await.map(Response::new)
     }
 }
 

@@ -20,7 +20,7 @@ mod tunnels;
 mod viewers;
 mod vwires;
 
-pub(crate) use diagnosis::status;
+pub(crate) use diagnosis::{path_choice, status};
 pub(crate) use guests::{GuestNetwork, NewGuests, guest_network};
 pub(crate) use membership::Renaming;
 pub(crate) use viewers::Viewers;

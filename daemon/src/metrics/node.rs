@@ -2,7 +2,12 @@
 
 use std::cmp::Reverse;
 
-use overlay::{Drops, Handshakes, PathView, PeerState, PeerView, Remote, TrafficStats, View};
+use crate::grpc::path_choice;
+use api::Named;
+use overlay::{
+    Drops, Handshakes, PathView, PeerState, PeerView, Remote, ShapingFigures, ShapingState, TrafficStats,
+    View,
+};
 
 use super::event_counters::EventCounters;
 use super::exposition::Exposition;
@@ -136,6 +141,7 @@ fn busiest_peers(out: &mut Exposition, peers: &[PeerView]) {
         connected().filter_map(|peer| Some((peer.name.as_str(), f64::from(peer.loss_per_mille?) / 1000.0)));
     let help = "Share of recent probes of the path to a connected peer that were not answered.";
     out.gauge("hopmesh_peer_loss_ratio", help).by("peer", losses);
+    shaping(out, &connected().copied().collect::<Vec<_>>());
     let ages = peers.iter().filter_map(|peer| Some((peer.name.as_str(), peer.last_handshake?.as_secs_f64())));
     out.gauge("hopmesh_peer_last_handshake_age_seconds", "Time since the last handshake with a peer.")
         .by("peer", ages);
@@ -144,15 +150,42 @@ fn busiest_peers(out: &mut Exposition, peers: &[PeerView]) {
     }
 }
 
+/// The choice and the shaping of the paths to connected peers.
+fn shaping(out: &mut Exposition, peers: &[&PeerView]) {
+    let shaped = || peers.iter().filter(|peer| matches!(peer.shaping.state, ShapingState::On(_)));
+    let each = |figure: fn(&ShapingFigures) -> f64| {
+        shaped().map(move |peer| (peer.name.as_str(), figure(&peer.shaping.figures)))
+    };
+    let help = "Bytes of shaped datagrams that arrived at a peer in the last second.";
+    out.gauge("hopmesh_peer_shaped_bytes_per_second", help).by("peer", each(|figures| figures.rate as f64));
+    let help = "Share of the recent shaped datagrams to a peer that were lost, before repair.";
+    out.gauge("hopmesh_peer_shaped_loss_ratio", help)
+        .by("peer", each(|figures| f64::from(figures.loss_ppm) / 1e6));
+    let help = "Time that the latest shaped datagram to a peer has waited in queues on the way.";
+    out.gauge("hopmesh_peer_shaped_queue_seconds", help)
+        .by("peer", each(|figures| f64::from(figures.queue_us) / 1e6));
+    let help =
+        "1 for the reason why packets to a peer take their path: usual, loss, delay, stall or combined.";
+    let mut choices = out.gauge("hopmesh_peer_path_choice", help);
+    for peer in peers {
+        choices.sample(&[("peer", peer.name.as_str()), ("reason", path_choice(&peer.shaping).name())], 1u64);
+    }
+}
+
 /// Reads one of a peer's counters.
 type Counter = fn(&PeerView) -> u64;
 
 /// There is no total over all peers: it would decrease when a peer is revoked, and a counter must not decrease.
-const TRAFFIC: [(&str, &str, Counter); 4] = [
+const TRAFFIC: [(&str, &str, Counter); 5] = [
     ("hopmesh_peer_received_bytes_total", "Bytes of packets received from a peer.", |peer| peer.rx_bytes),
     ("hopmesh_peer_sent_bytes_total", "Bytes of packets sent to a peer.", |peer| peer.tx_bytes),
     ("hopmesh_peer_received_packets_total", "Packets received from a peer.", |peer| peer.rx_packets),
     ("hopmesh_peer_sent_packets_total", "Packets sent to a peer.", |peer| peer.tx_packets),
+    (
+        "hopmesh_peer_repairs_total",
+        "TCP segments to a peer that were retransmitted inside the tunnel.",
+        |peer| peer.shaping.figures.repairs,
+    ),
 ];
 
 fn changes(out: &mut Exposition, observed: &Observed<'_>) {

@@ -66,6 +66,17 @@ fn peer(view: &View, number: u64) -> PeerView {
         path: PathView::Direct { remote: Remote::Circuit(7) },
         round_trip: Some(Duration::from_millis(25)),
         loss_per_mille: Some(100),
+        shaping: overlay::ShapingView {
+            state: overlay::ShapingState::On(1),
+            diversion: Some(overlay::Diversion::Loss(190)),
+            figures: overlay::ShapingFigures {
+                rate: 5000,
+                loss_ppm: 12_500,
+                queue_us: 8000,
+                is_saturated: true,
+                repairs: 7,
+            },
+        },
         mtu: Some(1420),
         rx_bytes: number,
         tx_bytes: 2,

@@ -96,6 +96,7 @@ pub(super) fn why(view: &Why, reachability: &Reachability) -> api::WhyReply {
         next_attempt_s: view.next_try.as_ref().map(Duration::as_secs_f64),
         reason: view.reason.clone(),
         advice: view.advice.clone(),
+        shaping: super::status::shaping(&view.shaping, &view.path),
     }
 }
 

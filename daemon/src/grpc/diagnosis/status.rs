@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hopmesh::driver::{FirewallView, Reachability};
 use hopmesh::proxy::ProxiedServiceView;
-use overlay::{PathView, PeerState, PeerView, Presence, Remote};
+use overlay::{Diversion, PathView, PeerState, PeerView, Presence, Remote, ShapingState, ShapingView};
 use platform::clock;
 use wire::address::ipv6_prefix;
 use wire::credential::Claims;
@@ -163,6 +163,40 @@ fn peer(view: &PeerView, presence: &BTreeMap<Ipv6Addr, Presence>, reachability: 
         is_online: presence.is_online == Some(true),
         last_seen_s: presence.age.map(|age| age.as_secs_f64()),
         is_provisional: view.is_provisional,
+        shaping: shaping(&view.shaping, &view.path),
+    }
+}
+
+/// The choice and the shaping of a path; `None` if there is no path.
+pub(super) fn shaping(view: &ShapingView, path: &PathView) -> Option<api::Shaping> {
+    let (state, paths) = match view.state {
+        ShapingState::On(paths) => (api::ShapingState::On, paths),
+        ShapingState::Asleep => (api::ShapingState::Asleep, 0),
+        ShapingState::Off => (api::ShapingState::Off, 0),
+        ShapingState::Refused => (api::ShapingState::Refused, 0),
+        ShapingState::Narrow => (api::ShapingState::Narrow, 0),
+    };
+    let measured = Some(view.figures).filter(|figures| figures.rate > 0);
+    let shaping = api::Shaping {
+        choice: path_choice(view).into(),
+        state: state.into(),
+        paths: paths as u32,
+        rate_bytes_per_s: measured.map(|figures| figures.rate),
+        loss_ppm: measured.map(|figures| figures.loss_ppm),
+        queue_ms: measured.map(|figures| f64::from(figures.queue_us) / 1000.0),
+        repairs: view.figures.repairs,
+    };
+    (!matches!(path, PathView::None | PathView::Via { is_established: false, .. })).then_some(shaping)
+}
+
+/// Why packets take their path.
+pub(crate) fn path_choice(view: &ShapingView) -> api::PathChoice {
+    match (view.diversion, view.state) {
+        (Some(Diversion::Loss(_)), _) => api::PathChoice::Loss,
+        (Some(Diversion::Delay(_)), _) => api::PathChoice::Delay,
+        (Some(Diversion::Stall), _) => api::PathChoice::Stall,
+        (None, ShapingState::On(2..)) => api::PathChoice::Combined,
+        (None, _) => api::PathChoice::Usual,
     }
 }
 

@@ -148,6 +148,7 @@ fn the_why_reply_includes_the_attempts() {
         path: PathView::Via { hops: vec![(NodeId([3; 32]), name("c"))], is_established: false },
         round_trip: Some(2 * second),
         loss_per_mille: Some(15),
+        shaping: overlay::ShapingView::default(),
         mtu: Some(1440),
         attempts: vec![WhyAttempt {
             strategy: "plain".to_owned(),
