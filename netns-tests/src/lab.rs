@@ -65,6 +65,14 @@ impl Lab {
         Machine::crossover(names, &self.subnets[0], || self.number())
     }
 
+    /// Like [`Lab::crossover`], with link conditions. [`Machine::on_wire`] of the first machine changes them.
+    #[must_use]
+    pub fn wired(&self, names: [&str; 2], conditions: &crate::LinkConditions) -> [Machine; 2] {
+        let pair = self.crossover(names);
+        Machine::rewire(&pair, conditions);
+        pair
+    }
+
     pub(crate) fn ground(&self) -> &Arc<LabFolder> {
         self.subnets[0].namespace.ground()
     }

@@ -89,6 +89,32 @@ impl Machine {
         pair
     }
 
+    /// Replaces the cable of a crossover with a wire, which belongs to the first machine.
+    pub(crate) fn rewire(pair: &[Self; 2], conditions: &LinkConditions) {
+        pair[0].ip("link del eth0");
+        let wire = Wire::new((&pair[0].namespace, "eth0"), (&pair[1].namespace, "eth0"), conditions.clone());
+        pair[0].wire.replace(Some(wire));
+        pair.iter().for_each(|machine| machine.plug.borrow().address(&machine.namespace, "eth0"));
+    }
+
+    /// Adds a direct wire to another machine. Both get the interface `ethNUMBER`: this one with 10.250.NUMBER.1, and the
+    /// other with 10.250.NUMBER.2.
+    #[must_use]
+    pub fn link_to(&self, other: &Self, number: u8, conditions: &LinkConditions) -> Wire {
+        let link = format!("eth{number}");
+        let wire = Wire::new((&self.namespace, &link), (&other.namespace, &link), conditions.clone());
+        for (machine, host) in [(self, 1), (other, 2)] {
+            machine.ip(&format!("addr add 10.250.{number}.{host}/24 dev {link}\nlink set {link} up"));
+        }
+        wire
+    }
+
+    /// Drops the incoming packets that match an expression of nftables.
+    pub fn drop_incoming(&self, matching: &str) {
+        let chain = "add table inet lab; add chain inet lab in { type filter hook input priority -300; }";
+        let _said = self.run(&["nft", &format!("{chain}; add rule inet lab in {matching} drop")]).ok();
+    }
+
     /// The name in the lab, which [`Machine::up`] and [`Machine::join`] also request as node name.
     #[must_use]
     pub fn name(&self) -> &str {

@@ -56,6 +56,14 @@ impl LinkConditions {
     pub fn delay_ms(ms: u64) -> Self {
         Self { delay: Duration::from_millis(ms), ..Self::default() }
     }
+
+    /// A wire with a rate in Mbit/s, a round trip, and a queue in which a frame waits for at most `queue_ms`.
+    #[must_use]
+    pub fn limited(mbit_s: u32, round_trip_ms: u64, queue_ms: u64) -> Self {
+        let bottleneck =
+            Bottleneck { bit_s: f64::from(mbit_s) * 1e6, queue: Duration::from_millis(queue_ms) };
+        Self { bottleneck: Some(bottleneck), ..Self::delay_ms(round_trip_ms / 2) }
+    }
 }
 
 /// Deliberate faults for UDP datagrams. Shares are from 0 to 1.

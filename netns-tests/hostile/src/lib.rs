@@ -164,7 +164,11 @@ impl Hostile {
                         self.node.handle_slow(notice, from, now);
                     }
                 }
-                Inbound::Forward(..) | Inbound::Answer(_) | Inbound::WireGuard | Inbound::Drop(_) => {}
+                Inbound::Forward(..)
+                | Inbound::Shaped(..)
+                | Inbound::Answer(_)
+                | Inbound::WireGuard
+                | Inbound::Drop(_) => {}
             }
         }
         self.poll();

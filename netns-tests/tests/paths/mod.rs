@@ -12,5 +12,6 @@ mod mtu;
 mod names;
 mod port_mapping;
 mod roaming;
+mod shaping;
 mod unauthenticated;
 mod web_only;

@@ -7,6 +7,9 @@ use std::time::Duration;
 pub(crate) const CANARY_LENGTH: usize = 8;
 /// IANA's protocol number for experiments.
 const PROTOCOL: u8 = 253;
+/// The same for TCP, and the header of a segment from port 7 to port 9.
+const TCP: u8 = 6;
+const TCP_HEADER: [u8; 20] = [0, 7, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0x50, 0x10, 0, 0, 0, 0, 0, 0];
 
 /// One inner packet.
 #[derive(Debug, Clone)]
@@ -64,11 +67,12 @@ impl Ledger {
         &mut self.sent[number]
     }
 
-    /// Creates a packet and returns its number.
-    pub(crate) fn enter(&mut self, mut sent: Sent, filling: &[u8]) -> usize {
+    /// Creates a packet, which may be a TCP segment, and returns its number.
+    pub(crate) fn enter(&mut self, mut sent: Sent, is_tcp: bool, filling: &[u8]) -> usize {
         let number = self.sent.len();
-        let payload = [&self.canary[..], &(number as u64).to_be_bytes(), filling].concat();
-        sent.bytes = packet(sent.source, sent.destination, &payload);
+        let (protocol, header) = if is_tcp { (TCP, &TCP_HEADER[..]) } else { (PROTOCOL, &[][..]) };
+        let payload = [header, &self.canary[..], &(number as u64).to_be_bytes(), filling].concat();
+        sent.bytes = packet(sent.source, sent.destination, protocol, &payload);
         self.sent.push(sent);
         number
     }
@@ -81,16 +85,16 @@ impl Ledger {
     }
 }
 
-fn packet(source: IpAddr, destination: IpAddr, payload: &[u8]) -> Vec<u8> {
+fn packet(source: IpAddr, destination: IpAddr, protocol: u8, payload: &[u8]) -> Vec<u8> {
     match (source, destination) {
         (IpAddr::V4(source), IpAddr::V4(destination)) => {
             let length = (20 + payload.len() as u16).to_be_bytes();
-            let head = [0x45, 0, length[0], length[1], 0, 0, 0, 0, 64, PROTOCOL, 0, 0];
+            let head = [0x45, 0, length[0], length[1], 0, 0, 0, 0, 64, protocol, 0, 0];
             [&head[..], &source.octets(), &destination.octets(), payload].concat()
         }
         (IpAddr::V6(source), IpAddr::V6(destination)) => {
             let length = (payload.len() as u16).to_be_bytes();
-            let head = [0x60, 0, 0, 0, length[0], length[1], PROTOCOL, 64];
+            let head = [0x60, 0, 0, 0, length[0], length[1], protocol, 64];
             [&head[..], &source.octets(), &destination.octets(), payload].concat()
         }
         (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => vec![],

@@ -34,6 +34,7 @@ pub struct Up {
     pub(crate) node: Node,
     pub(crate) tables: Arc<Tables>,
     pub(crate) drops: Arc<Drops>,
+    pub(crate) shaper: overlay::fastpath::Shaper,
     /// Number of packets that the Node has staged, counted from outside.
     pub(crate) staged: usize,
 }

@@ -3,7 +3,7 @@
 //! It knows machines only by number, and never interprets the content of datagrams.
 
 use crate::random::Random;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How the network treats datagrams. Probabilities are per thousand.
@@ -47,6 +47,8 @@ pub struct Network {
     pub groups: Vec<usize>,
     /// Pairs (from, to) between which no datagrams pass, in this direction only.
     pub blocked: BTreeSet<(usize, usize)>,
+    /// Other conditions between two machines on the internet, by sender and receiver.
+    pub(crate) links: BTreeMap<(usize, usize), Conditions>,
     random: Random,
 }
 
@@ -57,8 +59,14 @@ impl Network {
             lan_conditions: Conditions::LAN,
             groups: vec![],
             blocked: BTreeSet::new(),
+            links: BTreeMap::new(),
             random: Random::new(seed),
         }
+    }
+
+    /// Sets the conditions between two machines, in both directions.
+    pub fn set_link(&mut self, one: usize, other: usize, conditions: Conditions) {
+        self.links.extend([((one, other), conditions), ((other, one), conditions)]);
     }
 
     /// Removes every partition.

@@ -76,6 +76,7 @@ pub fn run(seed: u64, keep_lines: bool) -> Result<Outcome, Failure> {
         _ => vec![Family::V4, Family::V6],
     };
     let mut world = World::new(random.u64());
+    world.shapes = !seed.is_multiple_of(4);
     if keep_lines {
         world.trace.keep_lines();
     }

@@ -59,6 +59,8 @@ pub struct World {
     pub network: Network,
     /// The record of everything that happened.
     pub trace: Trace,
+    /// Whether the machines that start from now on shape their packets.
+    pub shapes: bool,
     machines: Vec<Machine>,
     underlay: Underlay,
     /// Number of public addresses that were assigned.
@@ -87,6 +89,7 @@ impl World {
         Self {
             network: Network::new(random.u64()),
             trace: Trace::default(),
+            shapes: false,
             machines: vec![],
             underlay: Underlay::default(),
             public_addresses: 0,

@@ -13,6 +13,7 @@ mod host;
 mod idle;
 mod iperf;
 mod json;
+mod links;
 mod many;
 mod measures;
 mod meter;
@@ -46,6 +47,7 @@ fn main() -> ExitCode {
                 "guest",
                 "hop",
                 "idle",
+                "links",
                 "many",
                 "policy",
                 "start",
@@ -74,6 +76,7 @@ fn main() -> ExitCode {
         "guest" => guest::measure(&arguments),
         "hop" => hop::measure(&arguments),
         "idle" => idle::measure(&arguments),
+        "links" => links::measure(&arguments),
         "many" => many::measure(&arguments),
         "policy" => policy::measure(&arguments),
         "start" => start::measure(arguments.rounds, arguments.writes),

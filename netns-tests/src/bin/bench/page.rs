@@ -1,20 +1,32 @@
 //! Updates the tables in docs/internals/performance.md, each of which is between two marks.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Replaces the text between the marks `name`.
 ///
 /// # Errors
 /// Returns an error message if the page cannot be read or written, or has no such marks.
 pub(crate) fn write(name: &str, text: &str) -> Result<(), String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/performance.md");
+    let path = beside_page("performance.md");
     let failed = |error| format!("cannot use {}: {error}", path.display());
     let page = fs::read_to_string(&path).map_err(failed)?;
     let [begin, end] = marks(name);
     let new = replaced(&page, name, text)
         .ok_or_else(|| format!("{} has no lines `{begin}` and `{end}`", path.display()))?;
     fs::write(&path, new).map_err(failed)
+}
+
+/// Writes a file beside the page.
+///
+/// # Errors
+/// Returns an error message if that fails.
+pub(crate) fn write_file(name: &str, content: &str) -> Result<(), String> {
+    fs::write(beside_page(name), content).map_err(|error| format!("cannot write {name}: {error}"))
+}
+
+fn beside_page(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals").join(name)
 }
 
 fn marks(name: &str) -> [String; 2] {
@@ -46,9 +58,10 @@ mod tests {
     #[test]
     fn the_page_has_the_marks() {
         let page = include_str!("../../../../docs/internals/performance.md");
-        for name in
-            ["bench", "flood", "guest", "hop", "idle", "many", "policy", "start", "topics", "wires", "work"]
-        {
+        for name in [
+            "bench", "flood", "guest", "hop", "idle", "links", "many", "policy", "start", "topics", "wires",
+            "work",
+        ] {
             assert!(replaced(page, name, "").is_some(), "{name}");
         }
     }

@@ -333,8 +333,11 @@ fn messages() -> Vec<Seed> {
     let control = [
         ("ping", Message::Ping { token: 1, digest: u64::MAX, share: None }),
         ("ping-part", Message::Ping { token: 1, digest: 2, share: Some(share) }),
-        ("pong", Message::Pong { token: 1, digest: 2, observed, share: Some(share) }),
-        ("pong-unobserved", Message::Pong { token: 1, digest: 2, observed: None, share: None }),
+        ("pong", Message::Pong { token: 1, digest: 2, observed, share: Some(share), accepts_shaping: None }),
+        (
+            "pong-unobserved",
+            Message::Pong { token: 1, digest: 2, observed: None, share: None, accepts_shaping: None },
+        ),
         ("have", Message::Have { from: 0, to: u64::MAX, entries }),
         ("have-nothing", Message::Have { from: 0, to: u64::MAX, entries: vec![] }),
         ("want", Message::Want { keys: vec![hash, 2] }),

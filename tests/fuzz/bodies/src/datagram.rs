@@ -2,20 +2,15 @@
 
 use wire::datagram::{
     Datagram, ENROLMENT_FIRST_LENGTH, HEADER_LENGTH, HandshakeMacs, INITIATION_LENGTH, LABEL_LENGTH,
-    OVERHEAD, SLOW_LENGTH_MAX, Sealed, write_address_record, write_cookie_reply, write_enrolment,
-    write_initiation, write_label, write_response,
+    OVERHEAD, Report, SLOW_LENGTH_MAX, Sealed, ShapedHeader, write_address_record, write_cookie_reply,
+    write_enrolment, write_initiation, write_label, write_response,
 };
 use wire::mac::{MAC_LENGTH, MacKeys};
 use wire::{NetworkSecret, NoisePublicKey};
 
 pub(crate) fn datagram(bytes: &[u8]) -> bool {
     let parsed = Datagram::parse(bytes);
-    let is_data = matches!(
-        parsed,
-        Some(
-            Datagram::Data(_) | Datagram::ChecksumOffloaded(_) | Datagram::Fragment(..) | Datagram::Vwire(_)
-        )
-    );
+    let is_data = is_data(parsed.as_ref());
     let Some(parsed) = parsed else { return false };
     let keys =
         |mark: u8| MacKeys::of_receiver(&NetworkSecret::new(mark.into(), [1; 32]), &NoisePublicKey([2; 32]));
@@ -30,6 +25,7 @@ pub(crate) fn datagram(bytes: &[u8]) -> bool {
             assert_eq!(header.encode(), written);
             let _any = wire::frame::too_big(frame, header.is_ethernet, 1280);
         }
+        Datagram::Shaped(sealed) => check_shaped(bytes, sealed),
         Datagram::Control(sealed) => check_sealed(bytes, sealed, sealed.control_header()),
         Datagram::Initiation(initiation) => {
             assert_eq!(bytes.len(), INITIATION_LENGTH);
@@ -82,6 +78,28 @@ fn check_sealed(bytes: &[u8], sealed: Sealed, header: [u8; HEADER_LENGTH]) {
     assert!(bytes.len() >= OVERHEAD);
     assert_eq!(bytes[..HEADER_LENGTH], header);
     assert_eq!(Sealed::parse(bytes), Some(sealed));
+}
+
+fn is_data(parsed: Option<&Datagram<'_>>) -> bool {
+    matches!(
+        parsed,
+        Some(
+            Datagram::Data(_)
+                | Datagram::ChecksumOffloaded(_)
+                | Datagram::Fragment(..)
+                | Datagram::Vwire(_)
+                | Datagram::Shaped(_)
+        )
+    )
+}
+
+/// Also parses the rest as if it were decrypted.
+fn check_shaped(bytes: &[u8], sealed: Sealed) {
+    let (clear, plaintext) = bytes.split_first_chunk().expect("a shaped datagram has a header");
+    assert_eq!(sealed.shaped_header(), Some(*clear));
+    assert!(ShapedHeader::parse(plaintext).is_none_or(|header| plaintext.starts_with(&header.encode())));
+    let report = &bytes[HEADER_LENGTH..];
+    assert!(Report::parse(report).is_none_or(|parsed| parsed.encode() == report));
 }
 
 fn check_macs(bytes: &[u8], written: &[u8], macs: &HandshakeMacs<'_>, keys: &MacKeys) {

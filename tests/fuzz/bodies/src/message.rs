@@ -58,6 +58,8 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
         | Message::Observed { .. }
         | Message::OtherPort { .. }
         | Message::Duplicate
+        | Message::Stalled
+        | Message::Combine
         | Message::Rename { .. }
         | Message::Certificate(_)
         | Message::Close => {}

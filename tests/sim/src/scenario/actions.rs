@@ -49,7 +49,9 @@ impl Scenario {
             let from = self.any_machine();
             let to = self.any_machine();
             let family = *self.random.one_of(&[Family::V4, Family::V6]);
-            if from != to {
+            if from != to && self.random.per_mille(500) {
+                self.world.send_segment(from, to, family);
+            } else if from != to {
                 self.world.send(from, to, family);
             }
         }

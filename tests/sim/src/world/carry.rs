@@ -35,7 +35,7 @@ impl World {
         if !receivers.iter().any(|to| self.network.passes(machine, *to)) {
             return;
         }
-        for copy in self.copies(machine, at.realm, &bytes) {
+        for copy in self.copies(machine, receivers[0], at.realm, &bytes) {
             let bytes = copy.bytes;
             let is_damaged = copy.is_damaged;
             self.plan(copy.after, ScheduledEvent::Datagram { sender: machine, at, bytes, is_damaged });
@@ -65,7 +65,7 @@ impl World {
             return;
         }
         for to in neighbours.into_iter().filter(|to| self.network.passes(machine, *to)).collect::<Vec<_>>() {
-            for copy in self.copies(machine, realm, bytes) {
+            for copy in self.copies(machine, to, realm, bytes) {
                 let bytes = copy.bytes;
                 let is_damaged = copy.is_damaged;
                 self.plan(copy.after, ScheduledEvent::Multicast { to, from, bytes, is_damaged });
@@ -86,10 +86,10 @@ impl World {
     }
 
     /// The copies of a datagram that the network delivers into a segment.
-    fn copies(&mut self, sender: usize, realm: Realm, bytes: &[u8]) -> Vec<Copy> {
+    fn copies(&mut self, sender: usize, receiver: usize, realm: Realm, bytes: &[u8]) -> Vec<Copy> {
         let is_at_home = realm != Realm::INTERNET && realm == self.machines[sender].realm;
         let conditions = if is_at_home { self.network.lan_conditions } else { self.network.conditions };
-        self.network.carry(conditions, bytes)
+        self.network.carry(self.network.links.get(&(sender, receiver)).copied().unwrap_or(conditions), bytes)
     }
 
     fn overhear(&mut self, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {

@@ -4,7 +4,7 @@
 use super::{ScheduledEvent, World};
 use crate::machine::{MachineState, Write};
 use overlay::Remote;
-use overlay::fastpath::{self, Inbound, Outbound};
+use overlay::fastpath::{self, Deliveries, Inbound, Outbound, SegmentBatch};
 use overlay::state::{Network, StateFile};
 use overlay::{JoinOutput, Output};
 use std::time::Duration;
@@ -49,6 +49,12 @@ impl World {
                         self.deliver(machine, &bytes[opened.range]);
                     }
                 }
+                Inbound::Shaped(arrival, update) => {
+                    if let Some((update, from)) = update {
+                        up.node.handle_slow(update, from, now);
+                    }
+                    up.shaper.handle_arrival(&up.tables, *arrival, now);
+                }
                 Inbound::Forward(to, notice) => {
                     if let Some(notice) = notice {
                         up.node.handle_slow(notice, remote, now);
@@ -85,6 +91,7 @@ impl World {
         let Some(up) = self.machines[machine].up() else { return };
         match outcome {
             Outbound::Sealed => {
+                self.batches.take_queued().for_each(|packet| up.shaper.handle_packet(&tables, packet, now));
                 for (remote, bytes) in self.batches.take() {
                     self.transmit(machine, remote, None, bytes);
                 }
@@ -177,7 +184,9 @@ impl World {
                 self.machines[machine].found.insert(name, zone);
             }
             Output::Event(event) => self.trace.note(self.at, machine, &format!("{event:?}"), &[]),
+            Output::Wait(..) if up.shaper.deadline().is_some_and(|at| at <= now) => self.run_shaper(machine),
             Output::Wait(deadline, reason) => {
+                let deadline = up.shaper.deadline().map_or(deadline, |at| at.min(deadline));
                 self.trace.note(self.at, machine, &format!("waits for {reason:?}"), &[]);
                 self.deadline(machine, deadline);
                 self.check_machine(machine);
@@ -185,6 +194,24 @@ impl World {
             }
         }
         true
+    }
+
+    fn run_shaper(&mut self, machine: usize) {
+        let now = self.now();
+        let Some(up) = self.machines[machine].up() else { return };
+        let mut deliveries = Deliveries::default();
+        let mut datagrams = vec![];
+        let mut send = |batch: &SegmentBatch| {
+            datagrams.extend(batch.datagrams().map(|datagram| (batch.remote(), datagram.to_vec())));
+        };
+        up.shaper.run(&up.tables, &mut deliveries, &mut self.batches, &mut send, &|_| false, now);
+        self.batches.flush(&mut send);
+        deliveries.notices.into_iter().for_each(|(input, from)| up.node.handle_slow(input, from, now));
+        datagrams.into_iter().for_each(|(remote, bytes)| self.transmit(machine, remote, None, bytes));
+        deliveries
+            .packets
+            .into_iter()
+            .for_each(|opened| self.deliver(machine, &deliveries.bytes[opened.range]));
     }
 
     /// Adds new network secrets to those that must not appear on the wire.

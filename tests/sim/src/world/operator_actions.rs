@@ -107,9 +107,11 @@ impl World {
         let candidates = started.candidates();
         let mut node = Node::new(started.params(seed, unix_s), now);
         node.handle_candidates(candidates, now);
+        node.handle_shaping(overlay::ShapingParams { is_enabled: self.shapes, uplinks: vec![] });
         let tables = node.snapshot();
         let drops = node.drops();
-        started.state = MachineState::Up(Box::new(Up { node, tables, drops, staged: 0 }));
+        let shaper = overlay::fastpath::Shaper::several(1, &drops, now).next().expect("there is one");
+        started.state = MachineState::Up(Box::new(Up { node, tables, drops, shaper, staged: 0 }));
         self.trace.note(self.at, machine, "starts", &[]);
         self.drive(machine);
     }
@@ -231,9 +233,18 @@ impl World {
 
     /// Sends an inner packet from one machine to another. Returns its number in the ledger.
     pub fn send(&mut self, from: usize, to: usize, family: Family) -> Option<usize> {
+        self.send_packet(from, to, family, false)
+    }
+
+    /// Like [`World::send`], for a TCP segment. All segments between two addresses belong to one flow.
+    pub fn send_segment(&mut self, from: usize, to: usize, family: Family) -> Option<usize> {
+        self.send_packet(from, to, family, true)
+    }
+
+    fn send_packet(&mut self, from: usize, to: usize, family: Family, is_tcp: bool) -> Option<usize> {
         let source = self.mesh_address(from, family)?;
         let destination = self.mesh_address(to, family)?;
-        let number = self.enter(from, to, source, destination, false);
+        let number = self.enter(from, to, source, destination, false, is_tcp);
         let packet = self.ledger.packet(number).bytes.clone();
         self.outbound(from, packet);
         self.drive(from);
@@ -255,7 +266,7 @@ impl World {
 
     fn lie(&mut self, from: usize, to: usize, source: IpAddr, destination: IpAddr) -> Option<usize> {
         let receiver = self.mesh_address(to, family_of(destination))?;
-        let number = self.enter(from, to, source, destination, true);
+        let number = self.enter(from, to, source, destination, true, false);
         let packet = self.ledger.packet(number).bytes.clone();
         let up = self.machines[from].up()?;
         let lies = Arc::new(up.tables.with_spoofed_route(source, destination, receiver));
@@ -275,6 +286,7 @@ impl World {
         source: IpAddr,
         destination: IpAddr,
         is_spoofed: bool,
+        is_tcp: bool,
     ) -> usize {
         let length = self.random.below(200);
         let filling = self.random.vector(length);
@@ -290,7 +302,7 @@ impl World {
             refused: false,
             bytes: vec![],
         };
-        self.ledger.enter(sent, &filling)
+        self.ledger.enter(sent, is_tcp, &filling)
     }
 
     /// Delivers a datagram from an unknown address to a machine.

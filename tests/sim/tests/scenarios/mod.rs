@@ -8,6 +8,7 @@ mod membership;
 mod parts;
 mod paths;
 mod services;
+mod shaping;
 mod versions;
 
 use overlay::{InviteRequest, JoinError, PeerState};

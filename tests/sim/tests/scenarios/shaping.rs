@@ -1,0 +1,146 @@
+//! Shaping and the choice of paths between whole nodes. `shaper/tests/links` tests the congestion control.
+
+use super::*;
+use overlay::{Diversion, PathView, PeerView, ShapingState};
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+/// Machines that shape. The first two have a link with these conditions; all other links take 8 ms.
+fn with_link(machines: usize, conditions: Conditions) -> World {
+    let mut world = World::new(7);
+    world.network.conditions.delay = 8 * MILLISECOND;
+    world.network.set_link(0, 1, Conditions { loss: 0, ..conditions });
+    world.shapes = true;
+    let founder = add(&mut world);
+    world.found(founder, "10.77.0.0/24");
+    for _ in 1..machines {
+        enrol(&mut world, founder, &any_member());
+    }
+    come_together(&mut world, 10 * SECOND);
+    world.network.set_link(0, 1, conditions);
+    world
+}
+
+fn delayed(milliseconds: u32) -> Conditions {
+    Conditions { delay: milliseconds * MILLISECOND, ..Conditions::GOOD }
+}
+
+fn view(world: &World, at: usize, of: usize) -> PeerView {
+    let id = world.machines()[of].id();
+    world.view(at).unwrap().peers.into_iter().find(|peer| peer.node == id).unwrap()
+}
+
+/// Sends 20 packets a second in both directions between the first two machines. Returns the number of changes of the
+/// first one's path, and the delays of the packets.
+fn exchange(world: &mut World, seconds: u32) -> (usize, Vec<Option<Duration>>) {
+    let mut paths = vec![view(world, 0, 1).path];
+    let mut numbers = vec![];
+    for _ in 0..20 * seconds {
+        numbers.extend([(0, 1), (1, 0)].map(|(from, to)| world.send(from, to, Family::V4).unwrap()));
+        world.run_for(50 * MILLISECOND).unwrap();
+        paths.push(view(world, 0, 1).path);
+    }
+    world.run_for(SECOND / 2).unwrap();
+    paths.dedup();
+    let delay = |number| Some(world.ledger().packet(number).arrived? - world.ledger().packet(number).at);
+    (paths.len() - 1, numbers.into_iter().map(delay).collect())
+}
+
+#[test]
+fn both_directions_leave_a_slow_path_and_return_when_it_improves() {
+    let mut world = with_link(3, delayed(100));
+    assert_eq!(exchange(&mut world, 30).0, 1);
+    assert_eq!(view(&world, 0, 1).shaping.diversion, Some(Diversion::Delay(200 * MILLISECOND)));
+    let (changes, delays) = exchange(&mut world, 60);
+    assert_eq!((changes, delays.iter().max()), (0, Some(&Some(16 * MILLISECOND))));
+    world.network.set_link(0, 1, delayed(10));
+    assert_eq!(exchange(&mut world, 30).0, 1);
+    assert!(matches!(view(&world, 1, 0).path, PathView::Direct { .. }));
+}
+
+#[test]
+fn a_lossy_path_is_left_and_does_not_flap() {
+    let mut world = with_link(3, Conditions { loss: 100, ..delayed(10) });
+    exchange(&mut world, 60);
+    assert!(matches!(view(&world, 0, 1).shaping.diversion, Some(Diversion::Loss(_))));
+    let (changes, delays) = exchange(&mut world, 300);
+    assert_eq!((changes, delays.iter().filter(|delay| delay.is_none()).count()), (0, 0));
+}
+
+#[test]
+fn a_detour_that_is_only_a_little_better_is_not_taken() {
+    let mut world = with_link(3, Conditions { jitter: 10 * MILLISECOND, ..delayed(22) });
+    assert_eq!(exchange(&mut world, 120).0, 0);
+}
+
+#[test]
+fn the_failure_of_a_detour_costs_less_than_half_a_second() {
+    let mut world = with_link(3, delayed(60));
+    exchange(&mut world, 30);
+    assert!(view(&world, 0, 1).shaping.diversion.is_some());
+    world.network.groups = vec![0, 0, 1];
+    let (changes, delays) = exchange(&mut world, 20);
+    let lost = delays.iter().filter(|delay| delay.is_none()).count();
+    assert!(changes == 1 && lost <= 2 * 8, "{changes} changes, {lost} lost");
+}
+
+#[test]
+fn segments_arrive_once_and_in_order_and_never_delay_other_packets() {
+    let conditions = Conditions { loss: 100, duplication: 100, damage: 50, ..delayed(20) };
+    let mut world = with_link(2, conditions);
+    // Segments in flight during a rekey are not repaired, and the first session is soon replaced by a post-quantum one.
+    world.run_for(5 * SECOND).unwrap();
+    assert_eq!(view(&world, 0, 1).shaping.state, ShapingState::On(1));
+    let (mut segments, mut others) = (vec![], vec![]);
+    for _ in 0..1000 {
+        segments.push(world.send_segment(0, 1, Family::V4).unwrap());
+        others.push(world.send(0, 1, Family::V6).unwrap());
+        world.run_for(5 * MILLISECOND).unwrap();
+    }
+    world.run_for(2 * SECOND).unwrap();
+    let packet = |number: &usize| world.ledger().packet(*number);
+    let arrivals: Option<Vec<Duration>> = segments.iter().map(|number| packet(number).arrived).collect();
+    assert!(arrivals.expect("every segment must arrive").is_sorted());
+    assert!(
+        others.iter().map(packet).all(|sent| sent.arrived.is_none_or(|at| at - sent.at == conditions.delay))
+    );
+}
+
+#[test]
+fn shaping_sleeps_on_a_local_network_and_wakes_when_that_loses_packets() {
+    let mut world = with_link(2, Conditions::LAN);
+    exchange(&mut world, 10);
+    assert_eq!(view(&world, 0, 1).shaping.state, ShapingState::Asleep);
+    world.network.set_link(0, 1, Conditions { loss: 100, ..Conditions::LAN });
+    exchange(&mut world, 40);
+    assert_eq!(view(&world, 0, 1).shaping.state, ShapingState::On(1));
+}
+
+#[test]
+fn a_node_of_an_earlier_revision_gets_no_shaped_datagrams() {
+    let mut world = with_link(1, delayed(20));
+    let invite = world.invite(0, &any_member()).unwrap();
+    let old = add(&mut world);
+    world.machine_mut(old).revisions =
+        wire::Revisions::new(wire::Revision::FIRST, wire::Revision::SEVENTH).unwrap();
+    world.join(old, &invite);
+    world.run_for(5 * SECOND).unwrap();
+    assert!(exchange(&mut world, 5).1.iter().all(Option::is_some));
+    assert_eq!(
+        [view(&world, 0, 1), view(&world, 1, 0)].map(|peer| peer.shaping.state),
+        [ShapingState::Refused; 2]
+    );
+}
+
+#[test]
+fn the_traffic_of_a_detour_ends_with_the_packets() {
+    let sent_in_two_minutes = |has_traffic: bool| {
+        let mut world = with_link(3, delayed(100));
+        exchange(&mut world, u32::from(has_traffic) * 30);
+        world.run_for(300 * SECOND).unwrap();
+        let before = world.machines()[0].activity.bytes;
+        world.run_for(120 * SECOND).unwrap();
+        world.machines()[0].activity.bytes - before
+    };
+    assert!(sent_in_two_minutes(true) < 2 * sent_in_two_minutes(false));
+}
