@@ -125,7 +125,7 @@ pub(crate) const BURST_TIME_MAX: Duration = Duration::from_millis(20);
 pub(crate) const STREAM_BATCH_TIME: Duration = Duration::from_millis(4);
 /// A stream with a backlog is tried again after this time.
 pub(crate) const STREAM_RETRY: Duration = Duration::from_millis(1);
-/// It gets a batch after this time anyway, because the backlog may be that of unshaped traffic to another peer.
-pub(crate) const STREAM_WAIT_MAX: Duration = Duration::from_millis(30);
+/// A backlog that lasts for this long is ignored: it is that of unshaped traffic to another peer.
+pub(crate) const STREAM_WAIT_MAX: Duration = Duration::from_millis(300);
 /// Period over which the rate and the loss are measured for display.
 pub(crate) const STATISTICS_PERIOD: Duration = Duration::from_secs(1);

@@ -160,9 +160,7 @@ impl<P: Copy + PartialEq> Sender<P> {
         for path in self.paths.iter_mut().filter(|path| path.id == id) {
             path.pacer.batch_time = STREAM_BATCH_TIME;
             path.congestion.is_stream = true;
-            if has_backlog {
-                path.pacer.defer(now);
-            }
+            path.pacer.set_backlog(has_backlog, now);
         }
     }
 

@@ -15,8 +15,8 @@ pub(super) struct Pacer {
     lateness: Duration,
     /// The moment of the current batch.
     latest: Option<Instant>,
-    /// When a backlog has first held up the next batch.
-    deferred_since: Option<Instant>,
+    /// Since when the stream has had a backlog.
+    backlog_since: Option<Instant>,
     /// A batch may contain the datagrams of this much time. Zero on UDP.
     pub(super) batch_time: Duration,
 }
@@ -29,7 +29,7 @@ impl Pacer {
             was_awaited: false,
             lateness: Duration::ZERO,
             latest: None,
-            deferred_since: None,
+            backlog_since: None,
             batch_time: Duration::ZERO,
         }
     }
@@ -39,9 +39,10 @@ impl Pacer {
         now >= self.next || (self.latest == Some(now) && now + self.batch_time > self.next)
     }
 
-    /// The stream has a backlog: waits a moment, unless that has gone on for so long that the backlog may be another's.
-    pub(super) fn defer(&mut self, now: Instant) {
-        if now < *self.deferred_since.get_or_insert(now) + STREAM_WAIT_MAX {
+    /// Waits a moment while the stream has a backlog, unless that has lasted for so long that it must be another's.
+    pub(super) fn set_backlog(&mut self, has_backlog: bool, now: Instant) {
+        self.backlog_since = has_backlog.then(|| self.backlog_since.unwrap_or(now));
+        if self.backlog_since.is_some_and(|since| now < since + STREAM_WAIT_MAX) {
             self.next = self.next.max(now + STREAM_RETRY);
         }
     }
@@ -63,7 +64,6 @@ impl Pacer {
     /// Charges a datagram. `rate` is in bytes per second.
     pub(super) fn take(&mut self, length: usize, rate: f64, now: Instant) {
         self.latest = self.is_open(now).then_some(now);
-        self.deferred_since.take_if(|_| self.latest.is_some());
         let late = now.saturating_duration_since(self.next);
         if std::mem::take(&mut self.was_awaited) {
             self.lateness = (self.lateness * 15 + late.min(BURST_TIME_MAX)) / 16;

@@ -140,7 +140,7 @@ fn the_backlog_of_another_peer_does_not_close_a_shared_stream() {
     sender.set_paths(0..1, now);
     (0..20).for_each(|number| sender.handle_packet(packet(Some(1), number), MEMORY_MAX, now));
     let (mut counters, mut packets) = (1.., 0);
-    for _ in 0..100 {
+    for _ in 0..400 {
         now += ms(1.0);
         sender.handle_stream(0, true, now);
         while let Some(transmit) = sender.poll_transmit(|| counters.next().unwrap(), now) {
