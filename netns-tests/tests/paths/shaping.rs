@@ -44,7 +44,7 @@ fn await_shaping(on: &Machine, to: &str, field: &str, value: &str) {
 /// Sends 2 MB, and returns the share of the segments that TCP had to retransmit.
 fn retransmitted_share(from: &Machine, to: &Machine, address: IpAddr) -> f64 {
     let sent = &iperf_tcp(from, to, address, &["-C", "cubic", "--bytes", "2M"])["end"]["sum_sent"];
-    sent["retransmits"].as_f64().unwrap() * 1400.0 / (2 * MEGABYTE) as f64
+    sent["retransmits"].as_f64().expect("iperf3 counts retransmissions") * 1400.0 / (2 * MEGABYTE) as f64
 }
 
 #[test]
