@@ -42,6 +42,9 @@ enum Datagram {
     Tcp,
 }
 
+/// The number of a tunnel, and a report for its sender.
+type EncodedReport = (usize, Vec<u8>);
+
 /// A set of small numbers.
 #[derive(Default)]
 struct Numbers(Vec<bool>);
@@ -104,7 +107,7 @@ pub(crate) struct World {
     epoch: Instant,
     now: Instant,
     /// For each path, the link to the receivers and the one back.
-    links: Vec<(Link<Datagram>, Link<(usize, Vec<u8>)>)>,
+    links: Vec<(Link<Datagram>, Link<EncodedReport>)>,
     tunnels: Vec<Tunnel>,
     pub(crate) tcp: Option<Tcp>,
 }
