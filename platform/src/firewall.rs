@@ -6,6 +6,9 @@ use ipnet::IpNet;
 
 pub use crate::network::firewall::{Findings, Watch, has_legacy_rules, inspect};
 
+/// The TCP port at which a node answers speed tests. A firewall that closes only this port is no problem.
+pub const SPEEDTEST_PORT: u16 = 41818;
+
 /// The traffic of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Needs {

@@ -19,7 +19,7 @@ use crate::proxy::socket::{Incoming, ResetOnDrop, TcpListener};
 use crate::sync::Task;
 
 /// The TCP port of the server.
-pub const PORT: u16 = 41818;
+pub const PORT: u16 = platform::firewall::SPEEDTEST_PORT;
 /// The longest test.
 pub const DURATION_MAX: Duration = Duration::from_secs(60);
 /// Time to connect, and for the server's answer. It includes finding a path.

@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use wire::service::Protocol;
 
 use super::Needs;
+use crate::firewall::SPEEDTEST_PORT;
 use crate::linux::listeners;
 
 /// systemd-resolved listens on this port on many laptops (RFC 4795).
@@ -26,7 +27,8 @@ pub(super) fn list(needs: &Needs) -> BTreeSet<SocketAddr> {
         }
     }
     let is_for_members = |server: &SocketAddr| {
-        server.port() != LLMNR_PORT && needs.ranges.iter().any(|range| listens_in(*server, *range))
+        ![LLMNR_PORT, SPEEDTEST_PORT].contains(&server.port())
+            && needs.ranges.iter().any(|range| listens_in(*server, *range))
     };
     servers.into_iter().filter(is_for_members).take(SERVERS_MAX).collect()
 }
