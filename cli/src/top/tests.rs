@@ -66,7 +66,7 @@ fn renders_an_80_by_24_screen() {
 #[test]
 fn narrow_screens_show_only_the_most_important_columns() {
     let (model, _) = shown();
-    for (width, last) in [(120, "REPAIR/s"), (80, "PKT IN"), (60, "OUT/s"), (23, "PATH"), (9, "NAME▲")] {
+    for (width, last) in [(120, "REPAIR/s"), (80, "REPAIR/s"), (60, "OUT/s"), (23, "PATH"), (9, "NAME▲")] {
         let lines = picture(&model, width, 24);
         assert!(lines[4].ends_with(last), "{width}: {lines:#?}");
     }

@@ -243,7 +243,7 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
             assert_eq!(lab.peer(at, 1 - at).unwrap().revision, None);
         }
         lab.lose = Box::new(|_| false);
-        start_as(&mut lab, 0, (2, 8));
+        start_as(&mut lab, 0, (2, 9));
         lab.run(3 * SECOND);
         assert!(lab.connected(0, 1) && lab.connected(1, 0), "the nodes must connect after the upgrade");
         (0..2).for_each(|at| assert!(!lab.view(at).problems.iter().any(|p| p.contains("revision")), "{at}"));
