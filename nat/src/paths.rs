@@ -23,7 +23,8 @@ mod uplinks;
 
 use crate::candidates::Candidates;
 use crate::limits::{
-    CHALLENGE_TIME, LOSSES_BY_CHANCE, LOSSY_RETRIES, PROBE_ACTIVE_INTERVAL, PROBES_MAX, TRAFFIC_CHECK_ACTIVE,
+    CHALLENGE_TIME, DETOUR_PROBES_MIN, LOSSES_BY_CHANCE, LOSSY_RETRIES, PROBE_ACTIVE_INTERVAL, PROBES_MAX,
+    TRAFFIC_CHECK_ACTIVE,
 };
 use crate::unverified::UnverifiedAddressBudget;
 use crate::{Remote, SocketId};
@@ -255,7 +256,7 @@ impl Paths {
 
     fn note_detour(&mut self, circuit: Remote) {
         if self.choice.is_enabled && self.primary().is_some_and(|primary| primary != circuit) {
-            self.choice.other(circuit);
+            self.choice.other_or_insert(circuit);
         }
     }
 
@@ -376,18 +377,19 @@ impl Paths {
         let former = self.primary.filter(|_| same.is_none() && self.choice.is_enabled);
         if let Some(former) = former {
             // Its measurements are kept, since it may return.
-            self.choice.other(former.remote).quality = former.quality;
+            self.choice.other_or_insert(former.remote).quality = former.quality;
             // Another address of the peer is usually on the same link, and only seems better because it was not measured.
-            if former.quality.is_lossy() && former.remote.is_direct() && remote.is_direct() {
+            let is_measured = quality.count() >= DETOUR_PROBES_MIN;
+            if former.quality.is_lossy() && former.remote.is_direct() && remote.is_direct() && !is_measured {
                 quality.adopt_losses(former.quality);
             }
+            self.choice.forget_primary_rate();
         }
         let check = if self.is_flowing { TRAFFIC_CHECK_ACTIVE } else { PROBE_ACTIVE_INTERVAL };
         let liveness = Liveness::Alive { next: now + check };
         self.primary = Some(Primary { remote, round_trip, liveness, last_probe, quality });
-        // The packets need not follow when a poor direct path returns.
         if former.is_some_and(|former| !former.remote.is_direct()) && remote.is_direct() {
-            self.choose_detour(remote, now);
+            self.keep_detour(remote, now);
         }
         // An address reached from a spare socket is no use to the main one.
         if let Remote::Udp { socket: SocketId::MAIN, address } = remote

@@ -33,9 +33,9 @@ impl Paths {
         self.record_incoming_path(remote);
         // The peer's choice of another path says nothing against the primary one.
         let is_better = self.primary().is_none_or(|primary| remote.rank() > primary.rank());
-        let is_expected = self.is_expected(remote) && !self.is_overdue();
-        let is_chosen = !is_better && (is_expected || self.outranks_despite_loss(remote));
-        if self.primary() == Some(remote) || is_chosen {
+        let is_expected = (self.is_expected(remote) || self.is_stall_fallback(remote)) && !self.is_overdue();
+        let needs_no_challenge = !is_better && (is_expected || self.outranks_despite_loss(remote));
+        if self.primary() == Some(remote) || needs_no_challenge {
             return;
         }
         // If both sides use paths of different rank, one side has not found the better path yet, or has lost it. Probes

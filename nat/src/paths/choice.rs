@@ -8,6 +8,7 @@
 //! Another direct address is never chosen merely because it is better: it may be on a metered link. Alternatives are probed
 //! in rounds, and only while packets flow.
 
+use super::primary::Primary;
 use super::quality::Quality;
 use super::{Announcement, Paths, Traffic};
 use crate::limits::{
@@ -35,7 +36,7 @@ pub(super) struct Other {
     pub(super) remote: Remote,
     pub(super) quality: Quality,
     /// Whether the probe of this round has no answer yet.
-    is_asked: bool,
+    awaits_answer: bool,
     /// When the peer last offered it as one of its uplinks.
     pub(super) offered: Option<Instant>,
 }
@@ -68,6 +69,7 @@ struct Saturation {
 #[derive(Debug, Default)]
 pub(super) struct Choice {
     pub(super) is_enabled: bool,
+    is_shaped: bool,
     pub(super) others: Vec<Other>,
     chosen: Option<(Remote, Diversion)>,
     /// The latest change of a detour, and how long it holds.
@@ -88,13 +90,18 @@ pub(super) struct Choice {
 
 impl Choice {
     /// The state of a path, which is added if it is new. If there are too many, the oldest is forgotten, unless it is chosen.
-    pub(super) fn other(&mut self, remote: Remote) -> &mut Other {
+    pub(super) fn other_or_insert(&mut self, remote: Remote) -> &mut Other {
         let position = self.others.iter().position(|other| other.remote == remote).unwrap_or_else(|| {
             if self.others.len() == OTHER_PATHS_MAX {
                 let is_chosen = self.chosen.is_some_and(|(chosen, _)| chosen == self.others[0].remote);
                 self.others.remove(usize::from(is_chosen));
             }
-            self.others.push(Other { remote, quality: Quality::default(), is_asked: false, offered: None });
+            self.others.push(Other {
+                remote,
+                quality: Quality::default(),
+                awaits_answer: false,
+                offered: None,
+            });
             self.others.len() - 1
         });
         &mut self.others[position]
@@ -114,6 +121,11 @@ impl Choice {
 
     pub(super) fn clear(&mut self) {
         (self.others, self.chosen, self.stall) = (vec![], None, None);
+    }
+
+    /// Forgets the rate of the primary path, which has changed.
+    pub(super) fn forget_primary_rate(&mut self) {
+        (self.primary_rate, self.saturation) = (None, Saturation::default());
     }
 
     /// When to switch to a fallback.
@@ -149,6 +161,11 @@ impl Paths {
         if self.choice.uplinks != uplinks {
             uplinks.clone_into(&mut self.choice.uplinks);
         }
+    }
+
+    /// Notes whether the packets are shaped.
+    pub fn set_shaped(&mut self, is_shaped: bool) {
+        self.choice.is_shaped = is_shaped;
     }
 
     /// The path for packets.
@@ -210,17 +227,18 @@ impl Paths {
             return;
         }
         self.choice.stall = Some(Stall { since: now, is_over: false, fallback: None });
-        let is_direct = self.primary().is_some_and(|primary| primary.is_direct());
+        let primary = self.primary();
+        // On a relayed path, unsolicited probes to the peer's NAT could spoil a later hole punch. On a detour, the primary
+        // path still works, and another address may be on a metered link.
+        let probes_addresses = primary.is_some_and(|primary| primary.is_direct())
+            && self.diversion().is_none_or(|why| why == Diversion::Stall);
+        let is_wanted = |remote: &Remote| {
+            *remote != current && (probes_addresses || remote.address().is_none() || primary == Some(*remote))
+        };
         let mut others = self.targets();
-        others.retain(|remote| !self.alternatives().any(|known| known == *remote));
+        others.retain(|remote| is_wanted(remote) && !self.alternatives().any(|known| known == *remote));
         self.limit_unverified(&mut others, 1, false, now);
-        others.extend(self.alternatives());
-        // Unsolicited probes to the peer's NAT could spoil a later hole punch.
-        others.retain(|remote| *remote != current && (is_direct || remote.address().is_none()));
-        // While the primary path works, no other address is needed. It may be on a metered link.
-        if self.diversion().is_some_and(|why| why != Diversion::Stall) {
-            others.retain(|remote| self.primary() == Some(*remote) || !remote.is_direct());
-        }
+        others.extend(self.alternatives().filter(is_wanted));
         if others.is_empty() {
             return;
         }
@@ -231,21 +249,47 @@ impl Paths {
         self.queue.extend([current, current].into_iter().chain(others));
     }
 
+    /// Whether the peer uses this path only because of a stall, in which we have probed it. The packets fall back to it, but
+    /// it must not win a challenge: after a short pause of the primary path, they return.
+    pub(super) fn is_stall_fallback(&self, remote: Remote) -> bool {
+        let is_stalled = self.choice.stall.is_some_and(|stall| !stall.is_over)
+            || self.diversion() == Some(Diversion::Stall);
+        let is_probed = self.probes.iter().any(|probe| probe.remote == remote)
+            || self.alternatives().any(|known| known == remote);
+        is_stalled && is_probed && remote.is_direct()
+    }
+
     /// The measurements of the primary path or of another one.
     pub(super) fn quality(&self, remote: Remote) -> Option<Quality> {
         let primary = self.primary.filter(|primary| primary.remote == remote);
         primary.map(|primary| primary.quality).or_else(|| self.choice.quality(remote))
     }
 
-    /// Whether the peer may have chosen this path although the primary one works: a circuit, or a combined uplink.
+    /// Whether the peer may have chosen this path although the primary one works: a detour, or a combined uplink.
     #[must_use]
     pub fn is_expected(&self, remote: Remote) -> bool {
-        let is_uplink = matches!(remote, Remote::Udp { socket, .. } if socket.is_uplink());
-        let is_chosen = |other: &Other| {
-            other.is_verified() && (is_uplink || !remote.is_direct() || other.offered.is_some())
+        let Some(other) = self.choice.others.iter().find(|other| other.remote == remote) else {
+            return false;
         };
-        self.choice.others.iter().any(|other| other.remote == remote && is_chosen(other))
-            && self.is_slow_or_lossy()
+        let is_uplink = matches!(remote, Remote::Udp { socket, .. } if socket.is_uplink());
+        // A peer that uses a circuit without a gain has lost the primary path, which a challenge finds out quickly.
+        let is_better = |primary: Primary| {
+            primary.quality.is_lossy()
+                || other
+                    .quality
+                    .cost()
+                    .is_some_and(|cost| Some(cost + DETOUR_MARGIN) < primary.quality.cost())
+        };
+        let is_detour =
+            !remote.is_direct() && (self.diversion().is_some() || self.primary.is_some_and(is_better));
+        (is_detour || is_uplink || other.offered.is_some())
+            && other.is_verified()
+            && self.needs_alternatives()
+    }
+
+    /// Shaping can make a short path look good by draining its queue, which must not end the use of other paths.
+    pub(super) fn needs_alternatives(&self) -> bool {
+        self.choice.is_shaped || self.is_slow_or_lossy()
     }
 
     /// A path has answered a probe that was sent at `sent`.
@@ -266,9 +310,9 @@ impl Paths {
             stall.fallback = (!stall.is_over).then_some(first);
         }
         if is_wanted || self.choice.quality(remote).is_some() {
-            let other = self.choice.other(remote);
+            let other = self.choice.other_or_insert(remote);
             other.quality.note_round_trip(now.saturating_duration_since(sent));
-            if std::mem::take(&mut other.is_asked) || other.quality.count() == 0 {
+            if std::mem::take(&mut other.awaits_answer) || !other.quality.has_answered() {
                 other.quality.note(true);
             }
         }
@@ -283,9 +327,9 @@ impl Paths {
             && let Some((fallback, _)) = stall.fallback.take_if(|(_, at)| now >= *at)
         {
             stall.is_over = true;
-            // A detour that has stalled must answer again before it is chosen again.
+            // A path that has stalled must answer again before it is chosen again.
             if let Some((left, _)) = self.choice.chosen {
-                self.choice.other(left).quality.note(false);
+                self.choice.other_or_insert(left).quality.note(false);
             }
             self.choice.chosen = (self.primary() != Some(fallback)).then_some((fallback, Diversion::Stall));
         }
@@ -307,8 +351,8 @@ impl Paths {
             Some(_) | None => self.choice.round = Some((now, traffic)),
         }
         self.choice.rounds = self.choice.rounds.wrapping_add(1);
-        for other in self.choice.others.iter_mut().filter(|other| other.is_asked) {
-            other.is_asked = false;
+        for other in self.choice.others.iter_mut().filter(|other| other.awaits_answer) {
+            other.awaits_answer = false;
             other.quality.note(false);
         }
         self.circuit.into_iter().for_each(|circuit| self.note_detour(circuit));
@@ -333,30 +377,42 @@ impl Paths {
         }
     }
 
-    pub(super) fn choose_detour(&mut self, primary: Remote, now: Instant) {
-        let Some(own) = self.quality(primary) else { return };
-        let is_free = self.choice.hold.is_none_or(|(since, hold)| now >= since + hold);
-        if let Some((chosen, why)) = self.choice.chosen {
-            let quality = self.choice.quality(chosen).unwrap_or_default();
-            // The cost of a stalled path is from before the stall. Only its answer ends that.
-            let is_outdone =
-                is_free && why != Diversion::Stall && own.cost() <= self.choice.detour_cost(&quality, now);
-            if quality.missed() >= MISSED_ROUNDS_MAX || (is_outdone && !self.is_overdue()) {
-                self.choice.change(None, now);
+    fn choose_detour(&mut self, primary: Remote, now: Instant) {
+        let has_hold_expired = self.choice.hold.is_none_or(|(since, hold)| now >= since + hold);
+        let Some((chosen, why)) = self.choice.chosen else {
+            if let Some(detour) = self.better_detour(primary, now).filter(|_| has_hold_expired) {
+                self.choice.change(Some(detour), now);
             }
             return;
+        };
+        let quality = self.choice.quality(chosen).unwrap_or_default();
+        let primary_cost = self.quality(primary).and_then(|quality| quality.cost());
+        // The cost of a stalled path is from before the stall, so only an answer brings the packets back to it.
+        let is_primary_no_worse = why != Diversion::Stall
+            && !self.is_overdue()
+            && primary_cost <= self.choice.detour_cost(&quality, now);
+        if quality.missed() >= MISSED_ROUNDS_MAX || (has_hold_expired && is_primary_no_worse) {
+            self.choice.change(None, now);
         }
+    }
+
+    /// A direct path has replaced a circuit as the primary one. Keeps the packets on a circuit if that is much better.
+    pub(super) fn keep_detour(&mut self, primary: Remote, now: Instant) {
+        self.choice.chosen = self.better_detour(primary, now);
+    }
+
+    /// The best proven circuit, if it is much better than the primary path, and the reason.
+    fn better_detour(&self, primary: Remote, now: Instant) -> Option<(Remote, Diversion)> {
         let is_proven =
-            |other: &&Other| other.quality.count() >= DETOUR_PROBES_MIN && other.quality.missed() == 0;
+            |other: &&Other| other.quality.count() >= DETOUR_PROBES_MIN && other.quality.has_answered();
         let with_cost = |other: &Other| Some((self.choice.detour_cost(&other.quality, now)?, other.remote));
-        let best = self.detours(primary).filter(is_proven).filter_map(with_cost).min();
-        if let Some((_, remote)) = best.filter(|(cost, _)| is_free && Some(*cost) < self.detour_limit()) {
-            let why = match own.loss_per_mille().filter(|_| own.is_lossy()) {
-                Some(loss) => Diversion::Loss(loss),
-                None => Diversion::Delay(own.round_trip(usize::MAX).unwrap_or_default()),
-            };
-            self.choice.change(Some((remote, why)), now);
-        }
+        let (cost, remote) = self.detours(primary).filter(is_proven).filter_map(with_cost).min()?;
+        let quality = self.quality(primary)?;
+        let why = match quality.loss_per_mille().filter(|_| quality.is_lossy()) {
+            Some(loss) => Diversion::Loss(loss),
+            None => Diversion::Delay(quality.round_trip(usize::MAX).unwrap_or_default()),
+        };
+        (cost < self.detour_limit()?).then_some((remote, why))
     }
 
     fn detours(&self, primary: Remote) -> impl Iterator<Item = &Other> {
@@ -372,13 +428,13 @@ impl Paths {
         };
         let promising = self.detours(primary).filter(is_promising).map(|other| other.remote);
         for remote in promising.chain(self.choice.chosen.map(|(chosen, _)| chosen)).collect::<Vec<_>>() {
-            self.ask(remote);
+            self.probe_in_round(remote);
         }
     }
 
     /// Sends the probe of this round.
-    pub(super) fn ask(&mut self, remote: Remote) {
-        if !std::mem::replace(&mut self.choice.other(remote).is_asked, true) {
+    pub(super) fn probe_in_round(&mut self, remote: Remote) {
+        if !std::mem::replace(&mut self.choice.other_or_insert(remote).awaits_answer, true) {
             self.queue.push_back(remote);
         }
     }

@@ -24,7 +24,7 @@ impl Quality {
         self.round_trips[0] = Some(round_trip);
     }
 
-    /// Takes the answers and losses of another path for those of this one.
+    /// Replaces this path's history of answers with that of `other`.
     pub(super) fn adopt_losses(&mut self, other: Self) {
         (self.answers, self.count) = (other.answers, other.count);
     }
@@ -37,6 +37,11 @@ impl Quality {
     /// The number of latest probes without an answer.
     pub(super) fn missed(&self) -> u32 {
         self.answers.trailing_zeros().min(self.count)
+    }
+
+    /// Whether the latest probe was answered.
+    pub(super) fn has_answered(&self) -> bool {
+        self.answers & 1 == 1
     }
 
     pub(super) fn loss_per_mille(&self) -> Option<u16> {

@@ -26,7 +26,7 @@ impl Paths {
     /// The peer offers this path, which leaves through one of its uplinks. It is used once it answers.
     pub fn handle_offer(&mut self, remote: Remote, now: Instant) {
         if self.choice.is_enabled && remote.address().is_some() {
-            self.choice.other(remote).offered = Some(now);
+            self.choice.other_or_insert(remote).offered = Some(now);
         }
     }
 
@@ -38,7 +38,7 @@ impl Paths {
                 other.is_verified() || self.unverified.take(address.ip(), 1, false, now)
             };
             if other.remote.address().is_some_and(may_probe) {
-                self.ask(other.remote);
+                self.probe_in_round(other.remote);
             }
         }
         for socket in
@@ -46,7 +46,7 @@ impl Paths {
         {
             if let Some(remote) = self.path_from(socket, primary) {
                 self.announcements.push_back((Announcement::Combine, remote));
-                self.ask(remote);
+                self.probe_in_round(remote);
                 // The peer's other address may be on a metered link, so the usual one is tried again.
                 self.queue
                     .extend(Some(Remote::Udp { socket, address: primary }).filter(|usual| *usual != remote));
@@ -65,7 +65,7 @@ impl Paths {
             let known = |remote: &Remote| matches!(remote, Remote::Udp { socket: own, .. } if *own == socket);
             for remote in self.alternatives().filter(known).collect::<Vec<_>>() {
                 targets.retain(|target| *target != remote);
-                self.ask(remote);
+                self.probe_in_round(remote);
             }
             self.queue.extend(targets);
         }
@@ -73,7 +73,7 @@ impl Paths {
 
     /// The address of the primary path, if further uplinks could improve on it.
     fn combinable(&self) -> Option<SocketAddr> {
-        self.primary()?.address().filter(|_| self.diversion().is_none() && self.is_slow_or_lossy())
+        self.primary()?.address().filter(|_| self.diversion().is_none() && self.needs_alternatives())
     }
 
     /// The working path from an uplink, if possible to the address of the primary path.

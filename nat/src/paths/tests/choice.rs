@@ -115,3 +115,65 @@ fn packets_do_not_return_to_a_stalled_path_before_it_answers() {
         assert!(f.now < settled || f.paths.data_path() == Some(DETOUR));
     });
 }
+
+#[test]
+fn a_short_pause_does_not_make_another_address_the_primary_path() {
+    let mut network = Network::new(&[(address(1), 20), (address(2), 30)]);
+    network.run(10, Fixture::packets);
+    network.fixture.paths.candidates.replace(Source::Record, &[candidate(2)]);
+    network.round_trips[0].1 = 250;
+    network.fixture.paths.handle_stall(false, network.fixture.now);
+    let start = network.fixture.now;
+    let paths = network.run(1, |f| {
+        if f.now == start + Duration::from_millis(40) {
+            f.paths.handle_datagram(address(2), f.now);
+        }
+        assert_eq!(f.paths.primary(), Some(address(1)));
+    });
+    assert_eq!(paths.data_path(), Some(address(1)));
+}
+
+#[test]
+fn an_uplink_returns_to_the_usual_address_because_the_other_may_be_metered() {
+    let socket = SocketId::uplink(0, false);
+    let second = Remote::Udp { socket: SocketId::uplink(1, false), address: candidate(1).socket_address() };
+    let [usual, other] = [1, 2].map(|host| Remote::Udp { socket, address: candidate(host).socket_address() });
+    let mut network = Network::new(&[(address(1), 30), (second, 30), (other, 30), (usual, 30)]);
+    network.fixture.paths.set_choice(true, &[socket, SocketId::uplink(1, false)]);
+    network.fixture.paths.candidates.replace(Source::Record, &[candidate(2)]);
+    network.run(10, Fixture::packets);
+    network.round_trips.pop();
+    network.run(15, Fixture::packets);
+    assert_eq!(network.fixture.paths.combined(network.fixture.now), [other, second]);
+    network.round_trips.push((usual, 30));
+    network.run(5, Fixture::packets);
+    assert_eq!(network.fixture.paths.combined(network.fixture.now), [usual, second]);
+}
+
+#[test]
+fn uplinks_stay_combined_when_shaping_drains_the_queue_of_a_short_path() {
+    let mut network = Network::new(&[(address(1), 30), (address(2), 30)]);
+    let offer = |f: &mut Fixture| {
+        f.packets();
+        (1..=2).for_each(|host| f.paths.handle_offer(address(host), f.now));
+    };
+    network.run(10, offer).set_shaped(true);
+    let Fixture { paths, now, .. } = &mut network.fixture;
+    let Output::Probe(token, remote) = paths.probe(address(1), *now) else { panic!("a probe is expected") };
+    paths.handle_pong(token, remote, *now + Duration::from_millis(1));
+    assert!(!paths.is_slow_or_lossy());
+    assert_eq!(paths.combined(*now), [address(1), address(2)]);
+}
+
+#[test]
+fn a_peer_that_moves_to_an_equal_circuit_is_followed_at_once() {
+    let mut network = Network::new(&[(address(1), 40), (DETOUR, 30)]);
+    network.run(10, Fixture::packets);
+    network.round_trips.remove(0);
+    network.fixture.paths.handle_datagram(DETOUR, network.fixture.now);
+    let settled = network.fixture.now + CHALLENGE_TIME;
+    network.run(1, |f| {
+        f.packets();
+        assert!(f.now < settled || f.paths.data_path() == Some(DETOUR));
+    });
+}

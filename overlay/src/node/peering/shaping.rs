@@ -101,14 +101,15 @@ impl ShapingParams {
         review_rate(peer, now);
         let data_path = peer.paths.data_path();
         // On a short path, shaping removes the queue that has woken it, and must continue while it does so.
-        let is_working = !peer.shaping.paths.is_empty() && peer.shared.shaping.load().is_saturated;
-        let is_needed = is_working || peer.paths.is_slow_or_lossy();
+        let is_saturated = !peer.shaping.paths.is_empty() && peer.shared.shaping.load().is_saturated;
+        let is_needed = is_saturated || peer.paths.is_slow_or_lossy();
         let is_fast = peer.shaping.fast_until.is_some_and(|until| now < until);
         let mut paths = vec![];
         if is_enabled && is_needed && !is_fast && !peer.path_mtu.mtu().is_narrow {
             paths = peer.paths.combined(now);
             paths.extend(data_path.filter(|_| paths.is_empty()));
         }
+        peer.paths.set_shaped(!paths.is_empty());
         let alternatives: Vec<Remote> =
             peer.paths.alternatives().filter(|remote| peer.paths.is_expected(*remote)).collect();
         let shaping = &mut peer.shaping;
@@ -141,7 +142,8 @@ fn review_rate(peer: &mut Peer, now: Instant) {
     let is_fast = sent >= FAST_PACKETS_PER_SECOND * now.saturating_duration_since(since).as_secs_f64();
     // Packets that a queue has dropped do not count.
     let is_carried = peer.shaping.paths.is_empty() || measured.rate >= FAST_BYTES_PER_SECOND;
-    if is_fast && is_carried && (is_clean || !peer.paths.is_slow_or_lossy()) && peer.shaping.paths.len() < 2 {
+    let is_combined = !peer.paths.combined(now).is_empty();
+    if is_fast && is_carried && (is_clean || !peer.paths.is_slow_or_lossy()) && !is_combined {
         peer.shaping.fast_until = Some(now + FAST_HOLD);
     }
     if measured.is_saturated {
