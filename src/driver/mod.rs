@@ -500,6 +500,10 @@ impl Driver {
         if let overlay::Event::Certified(name) = &event {
             self.services.handle_certificate(&mut self.node, name);
         }
+        // After a hole punch, one of many small sockets may carry all packets of a peer.
+        if let overlay::Event::Moved(_, _, overlay::Remote::Udp { socket, .. }) = &event {
+            self.shared.udp.enlarge_spare(*socket);
+        }
         self.events.push_back(Event::Node(event));
     }
 

@@ -157,7 +157,19 @@ fn run(cell: Cell) -> Outcome {
     let routers = cell.kinds.map(|kind| internet.home(plan(kind)));
     let machines = [routers[0].machine("a"), routers[1].machine("b")];
     let ups = machines.each_ref().map(|machine| machine.join(&anchors[0].invite(&[])));
-    meet(cell.letter, &machines, &ups)
+    let before = large_sockets(&machines);
+    let outcome = meet(cell.letter, &machines, &ups);
+    if cell.letter == B && outcome.direct.is_some() {
+        assert!(large_sockets(&machines) > before, "the socket that has won must get a buffer for data");
+    }
+    outcome
+}
+
+/// The number of UDP sockets with a receive buffer of more than 128 KiB.
+fn large_sockets(machines: &[Machine; 2]) -> usize {
+    let listed: String = machines.iter().map(|machine| machine.run(&["ss", "-Huamn"]).ok()).collect();
+    let sizes = listed.split(',').filter_map(|field| field.strip_prefix("rb")?.parse::<usize>().ok());
+    sizes.filter(|size| *size > 128 << 10).count()
 }
 
 /// Runs a pair and prints its result. Returns `None` if the run panicked.
