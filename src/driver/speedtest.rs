@@ -74,8 +74,9 @@ fn listen(driver: &Driver, address: IpAddr) -> io::Result<TcpListener> {
 
 async fn serve(listener: TcpListener) {
     let accept = |_, incoming: Incoming, tests: &mut tokio::task::JoinSet<()>| {
-        if tests.len() < TESTS_MAX
-            && let Ok(client) = incoming.accept()
+        // A reset after the handshake means "busy". One before it would look like a closed port.
+        if let Ok(client) = incoming.accept()
+            && tests.len() < TESTS_MAX
         {
             tests.spawn(async { drop(timeout(DURATION_MAX + CONNECT_TIMEOUT, answer(client)).await) });
         }

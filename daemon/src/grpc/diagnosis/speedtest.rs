@@ -57,9 +57,9 @@ fn target(driver: &Driver, selector: &str) -> Result<(String, IpAddr, Network), 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the list of errors is open")]
 fn refusal(name: &str, error: &io::Error) -> Status {
     Status::failed_precondition(match error.kind() {
-        // The inbound filter answers with an ICMP error.
+        // The inbound filter and some firewalls answer with an ICMP error.
         ErrorKind::ConnectionRefused | ErrorKind::PermissionDenied | ErrorKind::HostUnreachable => format!(
-            "{name} refuses speed tests: the access policy and its [inbound] must allow tcp/{PORT}, and it needs a current \
+            "{name} refuses speed tests: the access policy, its [inbound] and its firewall must allow tcp/{PORT}, and it needs a current \
             version with `speedtest.enabled = true`"
         ),
         ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof | ErrorKind::BrokenPipe => {
