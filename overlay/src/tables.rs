@@ -47,7 +47,7 @@ pub struct PeerShared {
     pub(crate) shaping: SharedFigures,
 }
 
-/// What the shaper has measured of the packets to a peer. All but `repairs` are zero while there are none.
+/// The shaper's measurements of the packets to a peer. All but `repairs` are zero while there are none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ShapingFigures {
     /// Bytes per second that arrived in the last second, with the outer headers.

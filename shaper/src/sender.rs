@@ -72,7 +72,7 @@ pub struct Transmit<'a, P> {
     pub payload: &'a [u8],
 }
 
-/// What a sender has measured.
+/// The measurements of a sender.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Statistics {
     /// Bytes per second that arrived in the last second, with the outer headers.

@@ -39,7 +39,7 @@ impl Pacer {
         now >= self.next || (self.latest == Some(now) && now + self.batch_time > self.next)
     }
 
-    /// Waits a moment while the stream has a backlog, unless that has lasted for so long that it must be another's.
+    /// Waits a moment while the stream has a backlog, unless that lasts: traffic to another peer causes it then.
     pub(super) fn set_backlog(&mut self, has_backlog: bool, now: Instant) {
         self.backlog_since = has_backlog.then(|| self.backlog_since.unwrap_or(now));
         if self.backlog_since.is_some_and(|since| now < since + STREAM_WAIT_MAX) {

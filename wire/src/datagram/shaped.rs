@@ -37,7 +37,7 @@ impl Sealed {
     }
 }
 
-/// What follows a [`ShapedHeader`].
+/// The kind of payload after a [`ShapedHeader`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShapedContent {
     /// Nothing: the datagram only requests a report.
@@ -53,7 +53,7 @@ pub enum ShapedContent {
 /// The start of the plaintext of a shaped datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShapedHeader {
-    /// What follows.
+    /// The kind of payload.
     pub content: ShapedContent,
     /// Whether the receiver should send a report at once.
     pub is_request: bool,

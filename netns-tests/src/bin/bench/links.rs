@@ -20,7 +20,7 @@ const PING_INTERVAL_MS: u32 = 50;
 /// Time with pings alone before a measurement with several paths, in which Hopmesh compares them.
 const SETTLING: Duration = Duration::from_secs(30);
 
-/// What happens beside the link between the two machines.
+/// The additions to the link between the two machines.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Extra {
     Nothing,
@@ -38,20 +38,25 @@ enum Extra {
 
 struct Scenario {
     name: &'static str,
-    /// Mbit/s, the round trip in ms, the longest wait in the queue in ms, and the loss in per cent.
-    link: (u32, u64, u64, u32),
+    link: Link,
     extra: Extra,
 }
 
+/// Mbit/s, the round trip in ms, the longest wait in the queue in ms, and the loss in per cent.
+type Link = (u32, u64, u64, u32);
+
+const CABLE: Link = (50, 30, 31, 0);
+const SHALLOW: Link = (100, 30, 3, 0);
+
 const SCENARIOS: [Scenario; 12] = [
-    Scenario { name: "cable", link: (50, 30, 31, 0), extra: Extra::Nothing },
-    Scenario { name: "shallow", link: (100, 30, 3, 0), extra: Extra::Nothing },
+    Scenario { name: "cable", link: CABLE, extra: Extra::Nothing },
+    Scenario { name: "shallow", link: SHALLOW, extra: Extra::Nothing },
     Scenario { name: "bloated", link: (10, 30, 400, 0), extra: Extra::Nothing },
     Scenario { name: "lossy", link: (50, 60, 60, 1), extra: Extra::Nothing },
     Scenario { name: "bad", link: (20, 100, 100, 5), extra: Extra::Nothing },
     Scenario { name: "no-udp", link: (20, 30, 33, 0), extra: Extra::NoUdp },
-    Scenario { name: "beside-cable", link: (50, 30, 31, 0), extra: Extra::Competitor },
-    Scenario { name: "beside-shallow", link: (100, 30, 3, 0), extra: Extra::Competitor },
+    Scenario { name: "beside-cable", link: CABLE, extra: Extra::Competitor },
+    Scenario { name: "beside-shallow", link: SHALLOW, extra: Extra::Competitor },
     Scenario { name: "lossy-direct", link: (20, 20, 140, 10), extra: Extra::Detour },
     Scenario { name: "slow-direct", link: (20, 200, 50, 0), extra: Extra::Detour },
     Scenario { name: "two-uplinks", link: (20, 20, 140, 0), extra: Extra::Combined },
