@@ -20,9 +20,9 @@ mod loss;
 
 use crate::clock_us;
 use crate::limits::{
-    DRAIN_INTERVAL, DRAIN_TIME_MIN, FLIGHT_NEGLIGIBLE, FUTILE_REDUCTIONS_MAX, HEAVY_LOSS, QUEUE_DRAINED,
-    QUEUE_SLACK_MAX, QUEUE_STANDING_TIME, QUEUE_TARGET, SEGMENT, STREAM_QUEUE_TARGET, WINDOW_INITIAL,
-    WINDOW_MAX, WINDOW_MIN,
+    DRAIN_INTERVAL, DRAIN_TIME_MIN, FLIGHT_NEGLIGIBLE, FUTILE_REDUCTIONS_MAX, HEAVY_LOSS,
+    LOSSY_STREAM_QUEUE_TARGET, QUEUE_DRAINED, QUEUE_SLACK_MAX, QUEUE_STANDING_TIME, QUEUE_TARGET, SEGMENT,
+    STREAM_QUEUE_TARGET, WINDOW_INITIAL, WINDOW_MAX, WINDOW_MIN,
 };
 use cubic::{BETA, Cubic};
 use delay::Delay;
@@ -256,6 +256,14 @@ impl Congestion {
         self.round.is_limited || self.previous.is_limited || !self.delay.is_empty(self.queue)
     }
 
+    fn queue_target(&self) -> Duration {
+        match (self.is_stream, self.delay.pauses_often()) {
+            (false, _) => QUEUE_TARGET,
+            (true, false) => STREAM_QUEUE_TARGET,
+            (true, true) => LOSSY_STREAM_QUEUE_TARGET,
+        }
+    }
+
     /// The most bytes that were in flight recently.
     fn flight(&self) -> f64 {
         self.round.flight_max.max(self.previous.flight_max)
@@ -275,8 +283,7 @@ impl Congestion {
                 (Mode::Alone(_) | Mode::Competing, _) => self.mode = Mode::Alone(None),
             }
         }
-        let target = if self.is_stream { STREAM_QUEUE_TARGET } else { QUEUE_TARGET };
-        if self.queue <= target + slack || sent.at <= self.reduced_at {
+        if self.queue <= self.queue_target() + slack || sent.at <= self.reduced_at {
             self.above_since_us = None;
             return;
         }
@@ -394,7 +401,7 @@ impl Congestion {
             }
         };
         if let Some((cubic, _)) = &mut self.ceiling {
-            cubic.finish_round();
+            cubic.finish_round(matches!(self.mode, Mode::Competing));
         }
         // Something else may be in the way, such as a TCP stream that carries the datagrams (RFC 7661).
         if self.window < 1.5 * self.flight() {

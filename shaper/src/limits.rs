@@ -90,6 +90,8 @@ pub(crate) const FLIGHT_NEGLIGIBLE: f64 = 2.5 * SEGMENT as f64;
 pub(crate) const QUEUE_TARGET: Duration = Duration::from_millis(20);
 /// The same on a TCP stream, whose own bursts come on top.
 pub(crate) const STREAM_QUEUE_TARGET: Duration = Duration::from_millis(12);
+/// The same on a stream that pauses often. Its datagrams wait for its retransmissions, and a shorter queue runs dry.
+pub(crate) const LOSSY_STREAM_QUEUE_TARGET: Duration = Duration::from_millis(110);
 /// The queue must exceed the target for this long. Shorter peaks are jitter.
 pub(crate) const QUEUE_STANDING_TIME: Duration = Duration::from_millis(25);
 /// A shorter queue counts as drained.
@@ -102,6 +104,9 @@ pub(crate) const QUEUE_SLACK_MAX: Duration = Duration::from_millis(100);
 pub(crate) const PAUSE_QUEUE_MAX: Duration = Duration::from_millis(8);
 /// The memory of a pause fades with this time constant. Rare pauses are not worth a longer queue.
 pub(crate) const PAUSE_MEMORY: Duration = Duration::from_millis(500);
+/// A path pauses often if its pauses add up to more than this, while their sum fades with the following time constant.
+pub(crate) const PAUSES_RARE_MAX: Duration = Duration::from_millis(150);
+pub(crate) const PAUSES_MEMORY: Duration = Duration::from_secs(8);
 /// Other traffic holds the queue if this many reductions in a row have not drained it.
 pub(crate) const FUTILE_REDUCTIONS_MAX: u32 = 2;
 /// Interval at which a sender drains its own share of the queue, to check its assumptions, like BBR's ProbeRTT.

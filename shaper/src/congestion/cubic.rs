@@ -14,6 +14,8 @@ const REDUCTION_MIN: f64 = 4.0 * SEGMENT as f64;
 const C: f64 = 0.4 * SEGMENT as f64;
 /// The least growth per round trip, in bytes (section 4.3). CUBIC has 0.53 segments; ours is less, because [`BETA`] is more.
 const RENO_STEP: f64 = 0.35 * SEGMENT as f64;
+/// The same while other traffic holds the queue. It makes up for our attempts to drain that queue, which a TCP does not make.
+const RENO_STEP_COMPETING: f64 = 0.8 * SEGMENT as f64;
 
 /// The curve that starts at a loss. Windows are in bytes.
 #[derive(Debug, Clone, Copy)]
@@ -37,8 +39,8 @@ impl Cubic {
     }
 
     /// A round trip has passed.
-    pub(super) fn finish_round(&mut self) {
-        self.reno += RENO_STEP;
+    pub(super) fn finish_round(&mut self, is_competing: bool) {
+        self.reno += if is_competing { RENO_STEP_COMPETING } else { RENO_STEP };
     }
 
     pub(super) fn window(&self, now: Instant) -> f64 {

@@ -2,8 +2,8 @@
 //! The offset between the two clocks cancels out, and a queue in the other direction has no effect.
 
 use crate::limits::{
-    BASE_DELAY_PERIOD, DELAY_DOUBTS_MAX, PAUSE_MEMORY, PAUSE_QUEUE_MAX, QUEUE_DRAINED, QUEUE_EMPTY,
-    QUEUE_SLACK_MAX, QUEUE_TARGET,
+    BASE_DELAY_PERIOD, DELAY_DOUBTS_MAX, PAUSE_MEMORY, PAUSE_QUEUE_MAX, PAUSES_MEMORY, PAUSES_RARE_MAX,
+    QUEUE_DRAINED, QUEUE_EMPTY, QUEUE_SLACK_MAX, QUEUE_TARGET,
 };
 use std::time::{Duration, Instant};
 
@@ -20,6 +20,8 @@ pub(super) struct Delay {
     /// The longest recent pause of the path, which fades, and the departure of the latest datagram.
     pause: Duration,
     departure: Option<Instant>,
+    /// The sum of the recent pauses, which fades too.
+    pauses: Duration,
     /// The number of delays that were just ignored.
     doubts: u32,
 }
@@ -42,12 +44,14 @@ impl Delay {
         self.jitter = (self.jitter * 15 + step.min(QUEUE_TARGET)) / 16;
         let gap = departure.saturating_duration_since(self.departure.replace(departure).unwrap_or(departure));
         self.pause = self.pause.mul_f64((1.0 - gap.div_duration_f64(PAUSE_MEMORY)).max(0.0));
+        self.pauses = self.pauses.mul_f64((1.0 - gap.div_duration_f64(PAUSES_MEMORY)).max(0.0));
         // A queue cannot grow much faster than we send, so such a jump is a pause. If a queue was there before, we may have
         // caused the pause ourselves, by overflowing it.
         let queue_us = latest_us.abs_diff(self.lowest_us.into_iter().fold(latest_us, i64::min));
         if step_us > 0 && step > QUEUE_DRAINED + 2 * gap && Duration::from_micros(queue_us) <= PAUSE_QUEUE_MAX
         {
             self.pause = self.pause.max(step.min(QUEUE_SLACK_MAX));
+            self.pauses += step.min(QUEUE_SLACK_MAX);
         }
         let delay_us = latest_us + i64::from(step_us);
         self.latest_us = Some(delay_us);
@@ -74,8 +78,36 @@ impl Delay {
         self.pause
     }
 
+    pub(super) fn pauses_often(&self) -> bool {
+        self.pauses > PAUSES_RARE_MAX
+    }
+
     /// Whether a datagram that has waited for this long has met no queue.
     pub(super) fn is_empty(&self, queue: Duration) -> bool {
         queue <= QUEUE_EMPTY + self.jitter * 3 / 2
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a path that pauses for 40 ms at this interval pauses often, after five seconds with a datagram each millisecond.
+    fn pauses_often(interval_ms: u32) -> bool {
+        #[expect(clippy::disallowed_methods, reason = "a test needs some instant to begin with")]
+        let start = Instant::now();
+        let mut delay = Delay::default();
+        for sent_ms in 0..5000 {
+            let wait_ms = (sent_ms % interval_ms).checked_sub(interval_ms - 40).map_or(0, |into| 40 - into);
+            let departure = start + Duration::from_millis(sent_ms.into());
+            delay.add(1000 * wait_ms, departure, departure + Duration::from_millis(80));
+        }
+        delay.pauses_often()
+    }
+
+    #[test]
+    fn a_stream_that_keeps_retransmitting_pauses_often_and_one_with_a_rare_loss_does_not() {
+        assert!(pauses_often(100));
+        assert!(!pauses_often(2500));
     }
 }

@@ -82,13 +82,13 @@ fn the_tunnel_backs_off_at_a_policer() {
 
 #[test]
 fn the_tunnel_and_tcp_share_a_link_and_the_queue_is_short_again_afterwards() {
-    for (conditions, share) in [(CABLE, 0.3), (SHALLOW, 0.3), (Conditions::new(10.0, 15.0, 120.0), 0.25)] {
+    for conditions in [CABLE, SHALLOW, Conditions::new(10.0, 15.0, 120.0)] {
         let mut world = World::new(&[conditions], 1);
         world.run(2.0);
         world.tcp = Some(Tcp::new());
         let results = world.run(40.0);
         assert!(
-            results.tunnels[0].rate.min(results.tcp_rate) > share * conditions.rate,
+            results.tunnels[0].rate.min(results.tcp_rate) > 0.3 * conditions.rate,
             "{conditions:?}: {results:?}"
         );
         world.tcp = None;
