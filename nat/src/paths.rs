@@ -23,7 +23,7 @@ mod uplinks;
 
 use crate::candidates::Candidates;
 use crate::limits::{
-    CHALLENGE_TIME, DETOUR_PROBES_MIN, LOSSES_BY_CHANCE, LOSSY_RETRIES, PROBE_ACTIVE_INTERVAL, PROBES_MAX,
+    CHALLENGE_TIME, DETOUR_PROBES_MIN, LOSSES_BY_CHANCE, PATIENT_RETRIES, PROBE_ACTIVE_INTERVAL, PROBES_MAX,
     TRAFFIC_CHECK_ACTIVE,
 };
 use crate::unverified::UnverifiedAddressBudget;
@@ -325,12 +325,13 @@ impl Paths {
     }
 
     /// Whether the primary path is overdue for long enough to be replaced by this one. A path that often loses probes
-    /// would otherwise alternate with a circuit.
+    /// would otherwise alternate with a circuit, and a short pause would move it to an address that may be metered.
     fn gives_way_to(&self, remote: Remote) -> bool {
         let Some(Primary { liveness: Liveness::Suspect { unanswered, .. }, .. }) = self.primary else {
             return false;
         };
-        unanswered >= if self.outranks_despite_loss(remote) { LOSSY_RETRIES } else { 1 }
+        let is_patient = self.outranks_despite_loss(remote) || self.is_stall_fallback(remote);
+        unanswered >= if is_patient { PATIENT_RETRIES } else { 1 }
     }
 
     /// Whether the primary path is of a better kind than this one, and has lost probes before.

@@ -42,6 +42,11 @@ pub(super) struct Other {
 }
 
 impl Other {
+    /// Whether it leaves through a combined uplink of either machine.
+    fn is_uplink(&self) -> bool {
+        self.offered.is_some() || matches!(self.remote, Remote::Udp { socket, .. } if socket.is_uplink())
+    }
+
     /// The source address of an offer may be forged.
     pub(super) fn is_verified(&self) -> bool {
         self.remote.address().is_none() || self.quality.round_trip(1).is_some()
@@ -69,7 +74,6 @@ struct Saturation {
 #[derive(Debug, Default)]
 pub(super) struct Choice {
     pub(super) is_enabled: bool,
-    is_shaped: bool,
     pub(super) others: Vec<Other>,
     chosen: Option<(Remote, Diversion)>,
     /// The latest change of a detour, and how long it holds.
@@ -163,11 +167,6 @@ impl Paths {
         }
     }
 
-    /// Notes whether the packets are shaped.
-    pub fn set_shaped(&mut self, is_shaped: bool) {
-        self.choice.is_shaped = is_shaped;
-    }
-
     /// The path for packets.
     #[must_use]
     pub fn data_path(&self) -> Option<Remote> {
@@ -242,6 +241,9 @@ impl Paths {
         if others.is_empty() {
             return;
         }
+        // The peer's message about the stall may have come from one of them, and opened a challenge.
+        self.challenge
+            .take_if(|challenge| challenge.remote.is_direct() && others.contains(&challenge.remote));
         if !is_from_peer {
             self.announcements.extend(others.iter().map(|remote| (Announcement::Stalled, *remote)));
         }
@@ -271,7 +273,6 @@ impl Paths {
         let Some(other) = self.choice.others.iter().find(|other| other.remote == remote) else {
             return false;
         };
-        let is_uplink = matches!(remote, Remote::Udp { socket, .. } if socket.is_uplink());
         // A peer that uses a circuit without a gain has lost the primary path, which a challenge finds out quickly.
         let is_better = |primary: Primary| {
             primary.quality.is_lossy()
@@ -282,14 +283,12 @@ impl Paths {
         };
         let is_detour =
             !remote.is_direct() && (self.diversion().is_some() || self.primary.is_some_and(is_better));
-        (is_detour || is_uplink || other.offered.is_some())
-            && other.is_verified()
-            && self.needs_alternatives()
+        (is_detour || other.is_uplink()) && other.is_verified() && self.needs_alternatives()
     }
 
-    /// Shaping can make a short path look good by draining its queue, which must not end the use of other paths.
+    /// Shaping can make a short path look good by draining its queue, which must not end the use of combined uplinks.
     pub(super) fn needs_alternatives(&self) -> bool {
-        self.choice.is_shaped || self.is_slow_or_lossy()
+        self.is_slow_or_lossy() || self.choice.others.iter().any(Other::is_uplink)
     }
 
     /// A path has answered a probe that was sent at `sent`.

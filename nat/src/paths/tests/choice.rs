@@ -9,6 +9,8 @@ struct Network {
     fixture: Fixture,
     round_trips: Vec<(Remote, u64)>,
     pongs: Vec<(Instant, u64, Remote)>,
+    /// The time in which the first address loses all probes.
+    pause: Option<std::ops::Range<Instant>>,
 }
 
 impl Network {
@@ -17,7 +19,7 @@ impl Network {
         fixture.paths.set_choice(true, &[]);
         fixture.paths.handle_handshake(address(1), fixture.now);
         fixture.paths.handle_circuit(DETOUR);
-        Self { fixture, round_trips: round_trips.to_vec(), pongs: vec![] }
+        Self { fixture, round_trips: round_trips.to_vec(), pongs: vec![], pause: None }
     }
 
     /// Lets time pass, and calls `each` every 10 ms.
@@ -32,6 +34,9 @@ impl Network {
             loop {
                 match f.poll() {
                     Output::Wait => break,
+                    Output::Probe(_, remote)
+                        if remote == address(1)
+                            && self.pause.as_ref().is_some_and(|pause| pause.contains(&f.now)) => {}
                     Output::Probe(token, remote) => {
                         let answers = self.round_trips.iter().filter(|(path, _)| *path == remote);
                         self.pongs.extend(
@@ -118,19 +123,27 @@ fn packets_do_not_return_to_a_stalled_path_before_it_answers() {
 
 #[test]
 fn a_short_pause_does_not_make_another_address_the_primary_path() {
-    let mut network = Network::new(&[(address(1), 20), (address(2), 30)]);
-    network.run(10, Fixture::packets);
-    network.fixture.paths.candidates.replace(Source::Record, &[candidate(2)]);
-    network.round_trips[0].1 = 250;
-    network.fixture.paths.handle_stall(false, network.fixture.now);
-    let start = network.fixture.now;
-    let paths = network.run(1, |f| {
-        if f.now == start + Duration::from_millis(40) {
-            f.paths.handle_datagram(address(2), f.now);
-        }
-        assert_eq!(f.paths.primary(), Some(address(1)));
-    });
-    assert_eq!(paths.data_path(), Some(address(1)));
+    // The pause begins at every phase of the regular probes, and the peer's datagram arrives before or after the stall.
+    for (pause_tick, datagram_tick) in (1..80).flat_map(|tick| [(tick, tick + 8), (tick, tick + 12)]) {
+        let mut network = Network::new(&[(address(1), 20), (address(2), 30)]);
+        network.run(10, Fixture::packets);
+        network.fixture.paths.candidates.replace(Source::Record, &[candidate(2)]);
+        let pause = network.fixture.now + Duration::from_millis(10) * pause_tick;
+        network.pause = Some(pause..pause + Duration::from_millis(300));
+        let mut tick = 0;
+        let paths = network.run(4, |f| {
+            tick += 1;
+            f.packets();
+            if tick == datagram_tick {
+                f.paths.handle_datagram(address(2), f.now);
+            }
+            if tick == pause_tick + 8 {
+                f.paths.handle_stall(true, f.now);
+            }
+            assert_eq!(f.paths.primary(), Some(address(1)), "{pause_tick} {datagram_tick} {tick}");
+        });
+        assert_eq!(paths.data_path(), Some(address(1)));
+    }
 }
 
 #[test]
@@ -157,7 +170,7 @@ fn uplinks_stay_combined_when_shaping_drains_the_queue_of_a_short_path() {
         f.packets();
         (1..=2).for_each(|host| f.paths.handle_offer(address(host), f.now));
     };
-    network.run(10, offer).set_shaped(true);
+    network.run(10, offer);
     let Fixture { paths, now, .. } = &mut network.fixture;
     let Output::Probe(token, remote) = paths.probe(address(1), *now) else { panic!("a probe is expected") };
     paths.handle_pong(token, remote, *now + Duration::from_millis(1));

@@ -109,7 +109,6 @@ impl ShapingParams {
             paths = peer.paths.combined(now);
             paths.extend(data_path.filter(|_| paths.is_empty()));
         }
-        peer.paths.set_shaped(!paths.is_empty());
         let alternatives: Vec<Remote> =
             peer.paths.alternatives().filter(|remote| peer.paths.is_expected(*remote)).collect();
         let shaping = &mut peer.shaping;
