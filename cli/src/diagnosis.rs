@@ -206,7 +206,7 @@ fn why_lines(reply: &WhyReply, screen: Screen) -> Vec<Line> {
     lines
 }
 
-/// Example: `on: 42.3 Mbit/s to b, loss 1 %, queue 8.1 ms, repairs 1203`.
+/// Example: `on: sending 42.3 Mbit/s, one-way loss 1 %, queue 8.1 ms, 1203 repairs so far`.
 fn describe_shaping(shaping: &api::Shaping, node: &str) -> String {
     let state = match shaping.state() {
         ShapingState::On => "on".to_owned(),
@@ -217,13 +217,16 @@ fn describe_shaping(shaping: &api::Shaping, node: &str) -> String {
         ShapingState::Unspecified => "not known".to_owned(),
     };
     let figures = [
-        shaping.rate_bytes_per_s.map(|rate| format!("{} to {node}", text::mbit(rate as f64 * 8e-6))),
-        shaping.loss_ppm.map(|ppm| format!("loss {}", text::per_mille(ppm.saturating_add(500) / 1000))),
+        shaping.rate_bytes_per_s.map(|rate| format!("sending {}", text::mbit(rate as f64 * 8e-6))),
+        shaping
+            .loss_ppm
+            .map(|ppm| format!("one-way loss {}", text::per_mille(ppm.saturating_add(500) / 1000))),
         shaping.queue_ms.map(|queue| format!("queue {}", text::milliseconds(queue))),
-        (shaping.repairs > 0).then(|| format!("repairs {}", shaping.repairs)),
+        (shaping.repairs > 0).then(|| format!("{} repairs so far", shaping.repairs)),
     ];
     let figures = figures.into_iter().flatten().collect::<Vec<_>>().join(", ");
-    if figures.is_empty() { state } else { format!("{state}: {figures}") }
+    let is_on = shaping.state() == ShapingState::On;
+    if figures.is_empty() || !is_on { state } else { format!("{state}: {figures}") }
 }
 
 /// Example: `b: via c (RTT 12.4 ms, loss 0 %)`.

@@ -20,7 +20,7 @@ const PING_TIMEOUT_MS: u32 = 3000;
 const PING_INTERVAL: Duration = Duration::from_millis(50);
 const PINGS_PENDING_MAX: usize = 8;
 /// Width of the progress bar in characters.
-const BAR_WIDTH: usize = 20;
+const BAR_WIDTH: usize = 16;
 
 /// Measure the rate to and from a node, and the delay under load
 #[derive(Debug, Args)]
@@ -101,8 +101,14 @@ impl Speedtest {
                 return Ok(None);
             }
         }
-        let download = self.load(client, false, has_bar).await?;
-        let upload = self.load(client, true, has_bar).await?;
+        let loads =
+            async { Ok((self.load(client, false, has_bar).await?, self.load(client, true, has_bar).await?)) };
+        let (download, upload) = match loads.await {
+            Ok(loads) => loads,
+            // To TCP, a node that has gone looks like one that refuses.
+            Err(_) if self.ping(client).await?.is_none() => return Ok(None),
+            Err(status) => return Err(status),
+        };
         let results = |last: &PingReply| Results {
             node: last.node.clone(),
             path: last.path.clone(),
@@ -162,7 +168,7 @@ fn mbit_per_s(progress: &SpeedtestReply) -> f64 {
     progress.bytes as f64 * 8e-6 / progress.elapsed_s.max(1e-3)
 }
 
-/// Example: `download [########............] 42.3 Mbit/s`.
+/// Example: `download [######..........] 42.3 Mbit/s`.
 fn bar(is_upload: bool, progress: &SpeedtestReply, seconds: u32) -> String {
     let done = ((progress.elapsed_s / f64::from(seconds) * BAR_WIDTH as f64) as usize).min(BAR_WIDTH);
     let direction = if is_upload { "upload" } else { "download" };
@@ -199,7 +205,7 @@ mod tests {
     #[test]
     fn the_bar_shows_the_elapsed_share_and_the_rate() {
         let at = |elapsed_s| bar(false, &SpeedtestReply { elapsed_s, bytes: 10_000_000 }, 8);
-        assert_eq!(at(2.0), "download [#####...............] 40.0 Mbit/s");
-        assert_eq!(at(8.3), "download [####################] 9.6 Mbit/s");
+        assert_eq!(at(2.0), "download [####............] 40.0 Mbit/s");
+        assert_eq!(at(8.3), "download [################] 9.6 Mbit/s");
     }
 }

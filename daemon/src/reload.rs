@@ -47,11 +47,13 @@ impl Reload {
             }
         };
         proxy.configure(driver);
-        let outcome = outcome.and_then(|reply| match proxy.problem() {
-            Some(problem) if reply.applied.iter().any(|key| key.starts_with("proxy.")) => {
-                Err(Status::failed_precondition(problem))
+        let outcome = outcome.and_then(|reply| {
+            let has_changed = |section| reply.applied.iter().any(|key| key.starts_with(section));
+            let of_proxy = proxy.problem().filter(|_| has_changed("proxy."));
+            match of_proxy.or_else(|| driver.uplink_problem().filter(|_| has_changed("shaping."))) {
+                Some(problem) => Err(Status::failed_precondition(problem)),
+                None => Ok(reply),
             }
-            Some(_) | None => Ok(reply),
         });
         for reply in callers {
             // The caller may have disconnected, so a failed send is ignored.

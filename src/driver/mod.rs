@@ -512,6 +512,12 @@ impl Driver {
         self.host.handle_routes(routes);
     }
 
+    /// One sentence about the first uplink that cannot be combined, if there is one.
+    #[must_use]
+    pub fn uplink_problem(&self) -> Option<String> {
+        self.reach.uplink_problems().next()
+    }
+
     /// Opens and closes the tunnels of guests, and permits their DNS queries for names outside the mesh.
     pub(super) fn set_guests(&mut self, hosted: &HostedGuests) {
         let mut tunnels = hosted.clone();

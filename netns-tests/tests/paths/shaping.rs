@@ -163,7 +163,8 @@ fn a_second_uplink_carries_bulk_traffic_only_if_the_owner_combines_it() {
     assert!(second.tally().carried < 500, "{:?}", second.tally());
 
     a.configure("[shaping]\ncombine = ['eth0', 'eth1', 'wwan0']\n");
-    a.json(&["reload"]);
+    let reload = a.hopmesh(&["reload"]);
+    assert!(reload.stderr.contains("The interface wwan0 is missing"), "{}", reload.stderr);
     assert!(a.status()["problems"].to_string().contains("The interface wwan0 is missing"));
     let _pings = a.ping_on(address, 100);
     await_shaping(a, "b", "choice", "combined");
