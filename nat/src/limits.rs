@@ -93,7 +93,7 @@ pub(crate) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(5);
 pub(crate) const LOSSES_BY_CHANCE: u32 = 2;
 /// The cost of a path that loses all probes: one per cent counts like 10 ms.
 pub(crate) const LOSS_COST: Duration = Duration::from_secs(1);
-/// A lossy primary path gives way to one of a lower rank, and a stalled one to its fallback, only after this many retries.
+/// A lossy primary path gives way to another, and a stalled one to its fallback, only after this many unanswered retries.
 pub(crate) const PATIENT_RETRIES: u32 = 5;
 /// Maximum number of paths beside the primary one: the uplinks of both sides, circuits, and some addresses.
 pub(crate) const OTHER_PATHS_MAX: usize = 16;

@@ -325,12 +325,15 @@ impl Paths {
     }
 
     /// Whether the primary path is overdue for long enough to be replaced by this one. A path that often loses probes
-    /// would otherwise alternate with a circuit, and a short pause would move it to an address that may be metered.
+    /// would otherwise alternate with the others, and a short pause would move it to an address that may be metered.
     fn gives_way_to(&self, remote: Remote) -> bool {
-        let Some(Primary { liveness: Liveness::Suspect { unanswered, .. }, .. }) = self.primary else {
+        let Some(Primary { liveness: Liveness::Suspect { unanswered, .. }, quality, .. }) = self.primary
+        else {
             return false;
         };
-        let is_patient = self.outranks_despite_loss(remote) || self.is_stall_fallback(remote);
+        let is_patient = (self.choice.is_enabled && quality.is_lossy())
+            || self.outranks_despite_loss(remote)
+            || self.is_stall_fallback(remote);
         unanswered >= if is_patient { PATIENT_RETRIES } else { 1 }
     }
 

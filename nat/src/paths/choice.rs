@@ -389,7 +389,7 @@ impl Paths {
         // The cost of a stalled path is from before the stall, so only an answer brings the packets back to it.
         let is_primary_no_worse = why != Diversion::Stall
             && !self.is_overdue()
-            && primary_cost <= self.choice.detour_cost(&quality, now);
+            && primary_cost.is_some_and(|cost| Some(cost) <= self.choice.detour_cost(&quality, now));
         if quality.missed() >= MISSED_ROUNDS_MAX || (has_hold_expired && is_primary_no_worse) {
             self.choice.change(None, now);
         }

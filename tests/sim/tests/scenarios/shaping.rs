@@ -68,6 +68,13 @@ fn a_lossy_path_is_left_and_does_not_flap() {
 }
 
 #[test]
+fn a_lossy_path_does_not_alternate_between_ipv4_and_ipv6() {
+    let mut world = with_link(2, Conditions { loss: 100, ..delayed(10) });
+    exchange(&mut world, 60);
+    assert_eq!(exchange(&mut world, 120).0, 0);
+}
+
+#[test]
 fn a_detour_that_is_only_a_little_better_is_not_taken() {
     let mut world = with_link(3, Conditions { jitter: 10 * MILLISECOND, ..delayed(22) });
     assert_eq!(exchange(&mut world, 120).0, 0);
