@@ -19,6 +19,8 @@ const TUNNELS: [(&str, &str); 3] =
 const PING_INTERVAL_MS: u32 = 50;
 /// Time with pings alone before a measurement with several paths, in which Hopmesh compares them.
 const SETTLING: Duration = Duration::from_secs(30);
+/// Time for a node to notice a new address, which its invite must contain.
+const NOTICING: Duration = Duration::from_secs(2);
 
 /// The additions to the link between the two machines.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -166,6 +168,7 @@ fn add_paths(extra: Extra, [a, b]: &[Machine; 2], address: IpAddr) -> (Vec<Wire>
             let c = a.container("c");
             let leg = LinkConditions::limited(20, 16, 40);
             let wires = vec![a.link_to(&c, 1, &leg), b.link_to(&c, 2, &leg)];
+            sleep(NOTICING);
             hopmesh::node(&c, "", &["join", &a.invite(&[])]);
             (wires, Some(c))
         }
