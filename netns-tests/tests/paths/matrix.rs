@@ -165,11 +165,11 @@ fn run(cell: Cell) -> Outcome {
     outcome
 }
 
-/// The number of UDP sockets with a receive buffer of more than 128 KiB.
+/// The number of UDP sockets with a receive buffer of more than 1 MiB.
 fn large_sockets(machines: &[Machine; 2]) -> usize {
     let listed: String = machines.iter().map(|machine| machine.run(&["ss", "-Huamn"]).ok()).collect();
     let sizes = listed.split(',').filter_map(|field| field.strip_prefix("rb")?.parse::<usize>().ok());
-    sizes.filter(|size| *size > 128 << 10).count()
+    sizes.filter(|size| *size > 1 << 20).count()
 }
 
 /// Runs a pair and prints its result. Returns `None` if the run panicked.
