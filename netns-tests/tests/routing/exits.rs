@@ -169,11 +169,11 @@ fn exit_of(status: &Value) -> (&str, &str) {
 }
 
 /// Captures all traffic of the user's machine that does not belong to the mesh. Excludes encrypted datagrams, NAT
-/// keepalives, beacons and DHT traffic, whose bootstrap names resolve to the address in the filter.
+/// keepalives, beacons with their multicast reports, and DHT traffic, whose bootstrap names resolve to the address in the filter.
 fn beside_the_mesh(user: &Machine) -> Capture<'_> {
     let own: Vec<String> = user.underlay().iter().map(|own| format!("not dst host {own}")).collect();
     user.capture(&format!(
-        "not arp and {} and not dst host 203.0.113.7 and not udp dst port 41820 and not udp dst port 41819 and not udp dst port 41821 and not ip6[6] = 0 \
+        "not arp and not igmp and {} and not dst host 203.0.113.7 and not udp dst port 41820 and not udp dst port 41819 and not udp dst port 41821 and not ip6[6] = 0 \
         and not (icmp6 and ip6[40] >= 133 and ip6[40] <= 136)",
         own.join(" and ")
     ))
@@ -221,7 +221,8 @@ fn offered(user: &Machine, exits: &[Machine]) {
 /// Another program flushes the firewall and removes routing rules. Each machine must restore ours; meanwhile, the
 /// remaining rules prevent leaks.
 fn others_throw_rules_away(user: &Machine, exit: &Machine) {
-    let tables = |machine: &Machine| machine.run(&["nft", "list", "tables"]).ok();
+    // Restored tables may be listed in another order.
+    let tables = |machine: &Machine| machine.run(&["sh", "-c", "nft list tables | sort"]).ok();
     let rules = |family: &str| user.run(&["ip", family, "rule", "show", "pref", "30000"]).ok();
     let before = (tables(user), tables(exit), ["-4", "-6"].map(rules));
     let has_kill_switch = before.0.contains("hopmesh-home-exit") && before.1.contains("hopmesh-home");
