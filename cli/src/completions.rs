@@ -1,9 +1,9 @@
 //! `version`, `completions` and `man`: commands that need no daemon.
 //!
-//! The scripts for bash, zsh and fish only call the hidden command `complete`, which also knows the network's names.
+//! The scripts for bash, zsh and fish only call the hidden command `complete`, which also knows the network's names,
+//! and asks an add-on about its own commands.
 
-mod candidates;
-
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,11 +11,12 @@ use anyhow::Context as _;
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 use cmdline::{Context, Failure};
+use platform::subprocess::run_path;
+use sdk::completion::{COMPLETE, Completion, Kind, Position};
 use serde_json::json;
 
-use self::candidates::{Completion, Kind, Position};
 use super::client::Daemon;
-use super::{Cli, help, value};
+use super::{Cli, external, help, value};
 
 /// How long a key press may wait for each answer of the daemon.
 const NAMES_TIMEOUT: Duration = Duration::from_secs(2);
@@ -92,13 +93,32 @@ fn complete(words: &[String], context: &mut Context<'_>) -> Result<(), Failure> 
     let mut program = help::ordered();
     program.build();
     let position = Position::after(&program, before);
-    match position.complete(current, |kind| names(kind, &position.globals).unwrap_or_default()) {
+    let mut completion = match position.external {
+        Some(index) => ask_add_on(&words[index], &words[index + 1..]).unwrap_or(Completion::Files),
+        None => position.complete(current, |kind| names(kind, &position.globals).unwrap_or_default()),
+    };
+    if let Completion::Words(words) = &mut completion
+        && position.expects_top_level_command()
+    {
+        let installed = external::installed(&external::folders());
+        words.extend(installed.into_iter().filter(|name| name.starts_with(current)));
+    }
+    match completion {
         Completion::Files => Err(Failure::AlreadyReported),
         // The descriptions follow a tab, which `print_line` would remove.
         Completion::Words(words) => {
             words.iter().try_for_each(|word| context.write_raw(format!("{word}\n").as_bytes()))
         }
     }
+}
+
+/// Asks only our own add-ons: an unknown program might ignore the option and run the unfinished command.
+fn ask_add_on(name: &str, words: &[String]) -> Option<Completion> {
+    external::package_of(name)?;
+    let program = external::find(name, &external::folders())?;
+    let arguments: Vec<OsString> =
+        [COMPLETE.into()].into_iter().chain(words.iter().map(Into::into)).collect();
+    Some(Completion::Words(run_path(&program, &arguments).ok()?.lines().map(str::to_owned).collect()))
 }
 
 /// Asks the daemon that `globals` select. An error would only disturb the user's typing, so it gives `None`.

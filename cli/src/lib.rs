@@ -5,6 +5,7 @@
 //! leaves that to `hopmeshd`. The crate [`cmdline`] has the options, the output and the errors of both programs.
 
 mod access;
+mod add_ons;
 mod broadcast;
 mod bug_report;
 mod cert;

@@ -9,8 +9,7 @@ use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::client::Daemon;
-use super::shares::{self, StatusWithShares};
-use super::status::status_lines;
+use super::status::{Extras, StatusJson, status_lines};
 use super::text::{self, Line};
 
 /// Moves the cursor to the top left and clears the screen. The scrollback is kept.
@@ -66,10 +65,10 @@ impl Block {
     fn of(context: &Context<'_>, answer: Result<StatusReply, String>) -> Self {
         match &answer {
             Ok(status) if context.json() => {
-                Self::Json(json!(StatusWithShares { status, shares: &shares::open(context) }))
+                Self::Json(json!(StatusJson { status, extras: &Extras::ask(context) }))
             }
             Ok(status) => {
-                Self::Lines(status_lines(status, &shares::open(context), &context.program(), context.screen))
+                Self::Lines(status_lines(status, &Extras::ask(context), &context.program(), context.screen))
             }
             Err(error) if context.json() => Self::Json(json!({ "error": error })),
             Err(error) => Self::Lines(text::problem(error, context.screen)),

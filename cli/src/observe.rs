@@ -13,9 +13,9 @@ use serde_json::json;
 use super::client::{self, Daemon};
 use super::live::{Output, watch_status};
 use super::publish::Protocol;
-use super::status::status_lines;
+use super::status::{Extras, StatusJson, status_lines};
 use super::text::{self, Line, Screen, Table, Tone};
-use super::{doctor, shares, value};
+use super::{doctor, value};
 
 /// Interval of `status --watch`, in milliseconds. People cannot read faster.
 const WATCH_INTERVAL_MS: u64 = 1000;
@@ -78,9 +78,9 @@ impl Command {
             Self::Status { watch: false, .. } => {
                 let status = &mut Daemon::reach(context)?.status()?;
                 doctor::add_legacy_problems(status);
-                let shares = &shares::open(context);
-                let lines = status_lines(status, shares, &context.program(), context.screen);
-                context.print(&shares::StatusWithShares { status, shares }, lines)
+                let extras = &Extras::ask(context);
+                let lines = status_lines(status, extras, &context.program(), context.screen);
+                context.print(&StatusJson { status, extras }, lines)
             }
             Self::Peers { all } => peers(all, context),
             Self::Whois { address, server, protocol } => {

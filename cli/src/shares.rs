@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{external, text};
 
 /// The command of the program that shares services.
-const SHARE: &str = "share";
+pub(super) const SHARE: &str = "share";
 /// Maximum number of names in a summary, so that they fit on one line.
 const NAMES_MAX: usize = 2;
 
@@ -21,14 +21,6 @@ pub(super) struct Share {
     /// `open` while the share admits visitors.
     #[serde(skip_serializing)]
     state: String,
-}
-
-/// The output of `status --json`: the state of the node, and the shares.
-#[derive(Serialize)]
-pub(super) struct StatusWithShares<'a> {
-    #[serde(flatten)]
-    pub(super) status: &'a api::StatusReply,
-    pub(super) shares: &'a [Share],
 }
 
 /// The output of `share list --json`.

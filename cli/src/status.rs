@@ -5,8 +5,10 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use api::{Named, Peer, PeerState, StatusReply};
-use cmdline::hint;
+use cmdline::{Context, hint};
+use serde::Serialize;
 
+use super::add_ons::{AddOns, Summary};
 use super::observe::peer_table;
 use super::shares::{self, Share};
 use super::text::{self, Line, Screen, Table, short_id};
@@ -21,20 +23,44 @@ const RESERVED_LINES: usize = 5;
 /// Maximum number of proxied services in the summary, so that they fit on one line.
 const PROXIED_MAX: usize = 2;
 
+/// The facts that only add-ons know.
+#[derive(Default, Serialize)]
+pub(super) struct Extras {
+    shares: Vec<Share>,
+    add_ons: Vec<Summary>,
+}
+
+/// The output of `status --json`.
+#[derive(Serialize)]
+pub(super) struct StatusJson<'a> {
+    #[serde(flatten)]
+    pub(super) status: &'a StatusReply,
+    #[serde(flatten)]
+    pub(super) extras: &'a Extras,
+}
+
+impl Extras {
+    pub(super) fn ask(context: &Context<'_>) -> Self {
+        let add_ons = AddOns::ask(context).summaries();
+        // An agent that hangs would delay the output a second time.
+        let is_share_down = add_ons.iter().any(|add_on| add_on.name == shares::SHARE && !add_on.is_up);
+        Self { shares: if is_share_down { vec![] } else { shares::open(context) }, add_ons }
+    }
+}
+
 /// The output of `status`. `program` is the command for the same network, for hints at omitted details.
-pub(super) fn status_lines(
-    reply: &StatusReply,
-    shares: &[Share],
-    program: &str,
-    screen: Screen,
-) -> Vec<Line> {
-    let mut table = summary(reply, shares, program);
+pub(super) fn status_lines(reply: &StatusReply, extras: &Extras, program: &str, screen: Screen) -> Vec<Line> {
+    let mut table = summary(reply, extras, program);
     if screen.is_wide {
         add_internals(&mut table, reply);
     }
     let summary = table.render(screen);
     let room = SCREEN_LINES.saturating_sub(summary.len() + RESERVED_LINES).min(PROBLEM_LINES_MAX);
-    let mut lines = problem_lines(&reply.problems, room, program, screen);
+    let mut problems = reply.problems.clone();
+    for add_on in &extras.add_ons {
+        problems.extend(add_on.problems.iter().map(|problem| format!("{}: {problem}", add_on.name)));
+    }
+    let mut lines = problem_lines(&problems, room, program, screen);
     if !lines.is_empty() {
         lines.push(Line::default());
     }
@@ -69,7 +95,7 @@ fn problem_lines(problems: &[String], lines_max: usize, program: &str, screen: S
 }
 
 /// The facts that matter to the machine's owner. A feature that is not in use has no row.
-fn summary(reply: &StatusReply, shares: &[Share], program: &str) -> Table<2> {
+fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &str) -> Table<2> {
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
     if let Some(network) = &reply.network {
@@ -115,6 +141,7 @@ fn summary(reply: &StatusReply, shares: &[Share], program: &str) -> Table<2> {
     if !reply.wires.is_empty() {
         row("wires", vwire_counts(&reply.wires));
     }
+    add_ons.iter().for_each(|add_on| row(add_on.name, add_on.summary.clone()));
     table
 }
 

@@ -19,6 +19,7 @@ use platform::{process, system_host};
 use tokio::runtime::Builder;
 
 use crate::main_loop;
+use crate::telemetry::AddOns;
 
 /// Validity of the first invite to a new network.
 pub(crate) const FIRST_INVITE_LIFETIME: Duration = Duration::from_secs(3600);
@@ -79,7 +80,11 @@ pub(crate) fn run(
                 started = start(&params, on_progress) => started?,
             };
             let inherited = std::mem::take(&mut inherited);
-            main_loop::run(started, params.file.clone(), inherited, on_ready.take()).await
+            let add_ons = AddOns {
+                network: params.network.clone().unwrap_or_default(),
+                state_dir: params.state_dir.clone(),
+            };
+            main_loop::run(started, params.file.clone(), add_ons, inherited, on_ready.take()).await
         })?;
         if shutdown != Shutdown::NewKeys {
             return Ok(());

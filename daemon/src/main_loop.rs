@@ -22,7 +22,7 @@ use crate::launch::{FIRST_INVITE_LIFETIME, Started};
 use crate::local_proxy::LocalProxy;
 use crate::reload::Reload;
 use crate::supervisor::Supervisor;
-use crate::telemetry::Telemetry;
+use crate::telemetry::{AddOns, Telemetry};
 use crate::vwires::Vwires;
 use crate::{control, rego};
 
@@ -50,6 +50,7 @@ pub(crate) struct Daemon {
 pub(crate) async fn run(
     Started { member, socket, socket_path }: Started,
     file: ConfigFile,
+    add_ons: AddOns,
     inherited: Inherited,
     mut on_ready: Option<impl FnOnce(api::StatusReply, Option<String>) -> ControlFlow<()>>,
 ) -> Result<Shutdown> {
@@ -57,7 +58,7 @@ pub(crate) async fn run(
     let mut signals = Signals::listen()?;
     let (is_new, driver) = member.start().await?;
     let (sender, mut jobs) = mpsc::channel(REQUESTS_MAX);
-    let mut daemon = Daemon::new(driver, file, &sender);
+    let mut daemon = Daemon::new(driver, file, add_ons, &sender);
     daemon.telemetry.listen(daemon.driver.settings().metrics.listen).await;
     daemon.local_proxy.configure(&daemon.driver);
     daemon.vwires.restore(inherited, &mut daemon.driver.node);
@@ -113,14 +114,14 @@ pub(crate) async fn run(
 }
 
 impl Daemon {
-    fn new(mut driver: Driver, file: ConfigFile, jobs: &mpsc::Sender<Job>) -> Self {
+    fn new(mut driver: Driver, file: ConfigFile, add_ons: AddOns, jobs: &mpsc::Sender<Job>) -> Self {
         if rego::IS_SUPPORTED {
             driver.node.handle_rego_support(clock::now());
         }
         Self {
             vwires: Vwires::new(driver.vwire_devices()),
             // Every local program can reach the metrics, so they get no reserved place in the queue.
-            telemetry: Telemetry::new(ControlThread::new(jobs.clone(), false), clock::now()),
+            telemetry: Telemetry::new(ControlThread::new(jobs.clone(), false), add_ons, clock::now()),
             reload: Reload::new(driver.settings().clone(), file),
             local_proxy: LocalProxy::default(),
             renaming: Renaming::default(),

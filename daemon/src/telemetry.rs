@@ -1,10 +1,12 @@
 //! Event counters, and the HTTP endpoint that publishes the metrics.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use platform::clock;
 use tokio::sync::oneshot;
+use tonic::Status;
 
 use crate::control_thread::ControlThread;
 use crate::main_loop::Daemon;
@@ -18,6 +20,14 @@ pub(crate) struct Telemetry {
     /// Renders the metrics for the endpoint.
     thread: ControlThread,
     endpoint: Endpoint,
+    add_ons: AddOns,
+}
+
+/// The options with which the services of this node's add-ons were started.
+#[derive(Clone)]
+pub(crate) struct AddOns {
+    pub(crate) network: String,
+    pub(crate) state_dir: Option<PathBuf>,
 }
 
 enum Endpoint {
@@ -32,8 +42,8 @@ enum Endpoint {
 }
 
 impl Telemetry {
-    pub(crate) fn new(thread: ControlThread, now: Instant) -> Self {
-        Self { events: EventCounters::default(), started: now, thread, endpoint: Endpoint::Off }
+    pub(crate) fn new(thread: ControlThread, add_ons: AddOns, now: Instant) -> Self {
+        Self { events: EventCounters::default(), started: now, thread, endpoint: Endpoint::Off, add_ons }
     }
 
     pub(crate) fn uptime(&self, now: Instant) -> Duration {
@@ -52,11 +62,11 @@ impl Telemetry {
                 tracing::info!(address = %listener.address, "metrics are available");
                 let (stop, stopped) = oneshot::channel::<()>();
                 let thread = self.thread.clone();
-                let scrape = move || {
+                let text = move || {
                     let thread = thread.clone();
-                    async move { thread.with_daemon(|daemon| Ok(render(daemon))).await.ok() }
+                    async move { scrape(&thread).await.ok() }
                 };
-                tokio::spawn(metrics::serve(listener, scrape, async { drop(stopped.await) }));
+                tokio::spawn(metrics::serve(listener, text, async { drop(stopped.await) }));
                 Endpoint::Listening { address, _stop: stop }
             }
             Err(error) => {
@@ -76,8 +86,15 @@ impl Telemetry {
     }
 }
 
-/// The metrics in the Prometheus text format.
-pub(crate) fn render(daemon: &Daemon) -> String {
+/// The metrics of the node and its add-ons, in the Prometheus text format. The control thread never waits for an add-on.
+pub(crate) async fn scrape(thread: &ControlThread) -> Result<String, Status> {
+    let (own, add_ons) =
+        thread.with_daemon(|daemon| Ok((render(daemon), daemon.telemetry.add_ons.clone()))).await?;
+    let services = sdk::report::gather(&add_ons.network, add_ons.state_dir.as_deref()).await;
+    Ok(own + &metrics::render_add_ons(&services))
+}
+
+fn render(daemon: &Daemon) -> String {
     let Daemon { driver, telemetry, vwires, .. } = daemon;
     let now = clock::now();
     let view = driver.node.view(now);

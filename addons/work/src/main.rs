@@ -25,11 +25,9 @@ mod store;
 mod validation;
 mod view;
 
-use clap::Parser;
-
 /// The name of the socket, the state directory and the namespace of records.
 const PROGRAM: &str = "work";
 
 fn main() -> std::process::ExitCode {
-    sdk::run(cli::WorkCommand::parse().run())
+    sdk::run(sdk::parse::<cli::WorkCommand>().run())
 }

@@ -13,7 +13,7 @@
 //! }
 //!
 //! fn main() -> std::process::ExitCode {
-//!     let options = Command::parse().options;
+//!     let options = sdk::parse::<Command>().options;
 //!     sdk::run(sdk::serve(async {
 //!         let node = Node::connect(&options).await?;
 //!         let peers = Peers::new(node, "hello").await?;
@@ -37,6 +37,8 @@
 //! | to | use |
 //! |---|---|
 //! | start, log and stop | [`Options`], [`run`], [`serve`] |
+//! | have completions and manual pages | [`parse`] |
+//! | appear in `status`, `doctor` and the metrics | [`report`] |
 //! | call the daemon and follow records | [`Node`] |
 //! | enforce the access policy | [`GrantCache`] |
 //! | find and call other instances | [`Peers`], [`link`], [`listen_on_mesh`] |
@@ -48,6 +50,9 @@
 //!
 //! Add-ons are Linux programs. Other systems have only the parts that `hopmesh` and `hopmeshd` use.
 
+#[cfg(target_os = "linux")]
+mod arguments;
+pub mod completion;
 #[cfg(target_os = "linux")]
 pub mod control;
 #[cfg(target_os = "linux")]
@@ -67,10 +72,13 @@ mod peers;
 #[cfg(target_os = "linux")]
 mod process;
 pub mod qr;
+pub mod report;
 mod screen;
 mod table;
 mod text;
 
+#[cfg(target_os = "linux")]
+pub use arguments::parse;
 #[cfg(target_os = "linux")]
 pub use grants::GrantCache;
 #[cfg(target_os = "linux")]

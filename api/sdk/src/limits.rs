@@ -27,3 +27,11 @@ pub(crate) const MESSAGE_MAX: u32 = 32 << 20;
 pub(crate) const CONTROL_CONNECTIONS_MAX: usize = 256;
 /// Machines whose grants are cached: more than one instance talks to at a time. The oldest reply makes room.
 pub(crate) const CACHED_MACHINES_MAX: usize = 4096;
+/// Time to wait for the report of a service. It is well below the 10 s after which Prometheus abandons a scrape.
+pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum length of a report, in bytes: its problems and a thousand metrics.
+pub(crate) const REPORT_MAX: u32 = 256 << 10;
+/// Problems in a report. A hub has one for each unreachable hub, and its own `status` shows all.
+pub(crate) const REPORT_PROBLEMS_MAX: usize = 20;
+/// Maximum length of one problem, in columns. A problem may quote another machine.
+pub(crate) const REPORT_PROBLEM_LENGTH_MAX: usize = 1000;

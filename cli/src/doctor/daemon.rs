@@ -29,23 +29,28 @@ pub(super) fn judge(reached: &Reached, network: &str, program: &str) -> Outcome 
         Reached::Up(answers) => {
             // The firewall has its own check.
             let firewall = answers.status.firewall.clone().unwrap_or_default().problems;
-            let problems: Vec<&String> =
-                answers.status.problems.iter().filter(|it| !firewall.contains(it)).collect();
+            let problems: Vec<String> =
+                answers.status.problems.iter().filter(|it| !firewall.contains(it)).cloned().collect();
             if problems.is_empty() {
                 return Outcome::ok(format!("running, version {}", answers.status.version));
             }
-            let shown = problems.iter().take(PROBLEMS_MAX).map(|problem| problem.trim_end_matches('.'));
-            let shown = shown.collect::<Vec<_>>().join("; ");
-            let more = match problems.len().saturating_sub(PROBLEMS_MAX) {
-                0 => String::new(),
-                more => format!("; and {more} more"),
-            };
-            Outcome::warning(
-                format!("the daemon reports: {shown}{more}"),
-                format!("follow the advice in the message; `{program} status` shows more"),
-            )
+            repeat_problems("daemon", &problems, program)
         }
     }
+}
+
+/// The warning for the problems that a daemon or a service reports.
+pub(crate) fn repeat_problems(reporter: &str, problems: &[String], program: &str) -> Outcome {
+    let shown = problems.iter().take(PROBLEMS_MAX).map(|problem| problem.trim_end_matches('.'));
+    let shown = shown.collect::<Vec<_>>().join("; ");
+    let more = match problems.len().saturating_sub(PROBLEMS_MAX) {
+        0 => String::new(),
+        more => format!("; and {more} more"),
+    };
+    Outcome::warning(
+        format!("the {reporter} reports: {shown}{more}"),
+        format!("follow the advice in the message; `{program} status` shows more"),
+    )
 }
 
 /// Members find each other through the DHT after all their addresses have changed.

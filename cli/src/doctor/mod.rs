@@ -15,6 +15,7 @@ mod mtu;
 mod port;
 mod version;
 
+pub(crate) use daemon::repeat_problems;
 pub(crate) use firewall::add_legacy_problems;
 
 use std::cmp::Reverse;
@@ -29,6 +30,7 @@ use platform::outcome::Outcome;
 use sdk::Paths;
 use serde_json::json;
 
+use crate::add_ons::AddOns;
 use crate::client::Daemon;
 use crate::text::{Line, Screen, Table, Tone};
 
@@ -67,6 +69,7 @@ pub(crate) struct Inputs {
     pub(crate) daemon: Option<(u32, u32)>,
     /// Whether the daemon was reached, with its answers.
     pub(crate) reached: Reached,
+    pub(crate) add_ons: AddOns,
 }
 
 /// The result of connecting to the daemon.
@@ -123,6 +126,7 @@ pub(crate) fn inputs(context: &Context<'_>, settings: Result<Settings, String>) 
         settings,
         daemon: inspect::listener(&context.paths.socket),
         reached: reach(context)?,
+        add_ons: AddOns::ask(context),
     })
 }
 
@@ -167,7 +171,8 @@ pub(crate) fn examine(inputs: &Inputs) -> Vec<Finding> {
         ("DHT", with_answers(&|answers| daemon::judge_dht(answers.netcheck.dht.as_ref()))),
         ("version", version::check(inputs)),
     ];
-    outcomes.map(|(check, outcome)| Finding { check, outcome }).into()
+    let findings = outcomes.map(|(check, outcome)| Finding { check, outcome });
+    findings.into_iter().chain(inputs.add_ons.findings(&inputs.program)).collect()
 }
 
 /// The number of checks whose outcome has this name.

@@ -174,7 +174,7 @@ fn completions_depend_on_the_position() {
         ("peers --w", "--wide"),
         ("completions z", "zsh"),
         ("policy set ", "FILES"),
-        ("work run ", "FILES"),
+        ("notes add ", "FILES"),
     ] {
         assert_eq!(complete(line), words, "{line:?}");
     }

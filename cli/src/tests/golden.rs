@@ -61,6 +61,7 @@ fn status_and_peers() {
             "guests": [],
             "wires": [],
             "shares": [],
+            "add_ons": [],
             "problems": ["UDP is blocked: open port 41641"],
         })
     );

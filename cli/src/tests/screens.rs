@@ -73,7 +73,10 @@ fn daemon(reply: api::StatusReply) -> FakeDaemon {
 }
 
 fn status_text(reply: &api::StatusReply) -> String {
-    status_lines(reply, &[], "hopmesh", Screen::default()).iter().map(|line| format!("{line}\n")).collect()
+    status_lines(reply, &<_>::default(), "hopmesh", Screen::default())
+        .iter()
+        .map(|line| format!("{line}\n"))
+        .collect()
 }
 
 #[test]

@@ -31,7 +31,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
     }
 
     async fn metrics(&self, _: Request<api::MetricsRequest>) -> Reply<api::MetricsReply> {
-        let text = self.with_daemon(|daemon| Ok(telemetry::render(daemon))).await?;
+        let text = telemetry::scrape(self).await?;
         Ok(Response::new(api::MetricsReply { text }))
     }
 

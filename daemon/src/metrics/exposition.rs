@@ -22,7 +22,8 @@ impl Exposition {
         self.family(name, "counter", help)
     }
 
-    fn family(&mut self, name: &'static str, kind: &str, help: &str) -> Family<'_> {
+    /// Starts a family of any type.
+    pub(super) fn family<'a>(&'a mut self, name: &'a str, kind: &str, help: &str) -> Family<'a> {
         let _infallible = write!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
         Family { text: &mut self.text, name }
     }
@@ -36,7 +37,7 @@ impl Exposition {
 /// A metric family to which samples are added.
 pub(super) struct Family<'a> {
     text: &'a mut String,
-    name: &'static str,
+    name: &'a str,
 }
 
 impl Family<'_> {

@@ -6,6 +6,7 @@
 //!
 //! Must never: change the meaning of a metric. Dashboards depend on it.
 
+mod add_ons;
 mod event_counters;
 mod exposition;
 mod listener;
@@ -13,6 +14,7 @@ mod node;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub(crate) use add_ons::render_add_ons;
 pub(crate) use event_counters::EventCounters;
 pub(crate) use listener::{Listener, serve};
 pub(crate) use node::{Observed, VwireCounts, render};

@@ -8,13 +8,15 @@ use overlay::{
     DropReason, Drops, Event, Handshakes, Identity, Node, Params, PathView, PeerState, PeerView, Remote,
     View, found,
 };
+use platform::outcome::Trouble;
+use sdk::report::{Health, Kind, Report};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use wire::Name;
 
 use super::node::PEERS_MAX;
-use super::{EventCounters, Listener, Observed, VwireCounts, render, serve};
+use super::{EventCounters, Listener, Observed, VwireCounts, render, render_add_ons, serve};
 use hopmesh::dns::Counters;
 use platform::clock;
 
@@ -197,6 +199,25 @@ fn each_series_has_the_expected_value() {
     ] {
         assert_eq!(scrape.samples.get(series), Some(&value), "{series}");
     }
+}
+
+#[test]
+fn an_add_on_cannot_damage_the_format() {
+    let mut report = Report::default();
+    report.add(Kind::Counter, "refused_total", "Refused\nhopmesh_problems 7 clients.", 3);
+    report.add(Kind::Gauge, "a 1\nhopmesh_epoch", "Forged.", 1);
+    let trouble = Trouble { reason: "it has stopped".into(), to_do: "start it".into() };
+    let services = [("hub", Health::Up(report)), ("nsm", Health::Down(trouble))].into();
+    let samples = scraped(&render_add_ons(&services)).samples;
+    let expected = [
+        (r#"hopmesh_add_on_problems{program="hub"}"#, 0.0),
+        (r#"hopmesh_add_on_problems{program="nsm"}"#, 1.0),
+        (r#"hopmesh_add_on_up{program="hub"}"#, 1.0),
+        (r#"hopmesh_add_on_up{program="nsm"}"#, 0.0),
+        ("hopmesh_hub_refused_total", 3.0),
+    ];
+    assert_eq!(samples, expected.map(|(series, value)| (series.to_owned(), value)).into());
+    assert_eq!(render_add_ons(&BTreeMap::new()), "");
 }
 
 #[test]

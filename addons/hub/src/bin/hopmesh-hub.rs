@@ -1,7 +1,5 @@
 //! The program behind `hopmesh hub`.
 
-use clap::Parser;
-
 fn main() -> std::process::ExitCode {
-    sdk::run(hub::HubCommand::parse().run())
+    sdk::run(sdk::parse::<hub::HubCommand>().run())
 }

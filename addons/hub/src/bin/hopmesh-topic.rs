@@ -1,7 +1,5 @@
 //! The program behind `hopmesh topic`.
 
-use clap::Parser;
-
 fn main() -> std::process::ExitCode {
-    sdk::run(hub::TopicCommand::parse().run())
+    sdk::run(sdk::parse::<hub::TopicCommand>().run())
 }

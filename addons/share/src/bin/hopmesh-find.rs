@@ -1,7 +1,5 @@
 //! `hopmesh find`.
 
-use clap::Parser;
-
 fn main() -> std::process::ExitCode {
-    sdk::run(share::FindCommand::parse().run())
+    sdk::run(sdk::parse::<share::FindCommand>().run())
 }

@@ -1,7 +1,5 @@
 //! `hopmesh open`.
 
-use clap::Parser;
-
 fn main() -> std::process::ExitCode {
-    sdk::run(share::OpenCommand::parse().run())
+    sdk::run(sdk::parse::<share::OpenCommand>().run())
 }

@@ -1,7 +1,5 @@
 //! `hopmesh share`.
 
-use clap::Parser;
-
 fn main() -> std::process::ExitCode {
-    sdk::run(share::ShareCommand::parse().run())
+    sdk::run(sdk::parse::<share::ShareCommand>().run())
 }

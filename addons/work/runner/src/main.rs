@@ -44,7 +44,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    match Command::parse() {
+    match sdk::parse() {
         Command::Serve => sdk::run(sdk::serve(server::serve())),
         Command::Stop => sdk::run(pods::stop_all()),
         Command::Fence { network, pod } => {

@@ -5,11 +5,12 @@
 
 use clap::{Arg, Command};
 
-use crate::external;
+/// The first argument with which `hopmesh` asks an add-on for completions.
+pub const COMPLETE: &str = "--complete";
 
 /// The completions that the shell should offer.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Completion {
+pub enum Completion {
     /// These words, each possibly followed by a tab and a description.
     Words(Vec<String>),
     /// File names, which the shell knows best.
@@ -18,31 +19,44 @@ pub(super) enum Completion {
 
 /// The names that only the daemon knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub enum Kind {
+    /// Members.
     Node,
+    /// WireGuard clients behind members.
     Guest,
+    /// Published services.
     Service,
 }
 
 /// The state of the parser after the complete words of a command line.
-pub(super) struct Position<'a> {
+#[derive(Debug)]
+pub struct Position<'a> {
     command: &'a Command,
     is_top_level: bool,
     /// The number of positional arguments of `command` so far.
     positionals: usize,
+    /// The index of the word that names a command of another program.
+    pub external: Option<usize>,
     /// The option that waits for its value.
     option: Option<&'a Arg>,
     /// The global options with their values, which select the daemon.
-    pub(super) globals: Vec<String>,
+    pub globals: Vec<String>,
 }
 
 impl<'a> Position<'a> {
     /// Follows `words`, which exclude the program's name. `program` must be built, so that its commands have the global
     /// options.
-    pub(super) fn after(program: &'a Command, words: &[String]) -> Self {
-        let mut position =
-            Self { command: program, is_top_level: true, positionals: 0, option: None, globals: vec![] };
-        for word in words {
+    #[must_use]
+    pub fn after(program: &'a Command, words: &[String]) -> Self {
+        let mut position = Self {
+            command: program,
+            is_top_level: true,
+            positionals: 0,
+            external: None,
+            option: None,
+            globals: vec![],
+        };
+        for (index, word) in words.iter().enumerate() {
             match word.split_once('=') {
                 // bash splits `--network=lab` into three words.
                 Some(("", "")) => {}
@@ -52,24 +66,28 @@ impl<'a> Position<'a> {
                 }
                 Some(_) | None => position.advance(word),
             }
+            if position.is_top_level
+                && position.positionals > 0
+                && program.is_allow_external_subcommands_set()
+            {
+                position.external = Some(index);
+                break;
+            }
         }
         position
     }
 
     /// The completions of `current`. Calls `names` only if the argument takes names.
-    pub(super) fn complete(&self, current: &str, names: impl Fn(Kind) -> Vec<String>) -> Completion {
-        if self.is_top_level && self.positionals > 0 {
-            // Another program provides this command.
-            return Completion::Files;
-        }
+    pub fn complete(&self, current: &str, names: impl Fn(Kind) -> Vec<String>) -> Completion {
         let attached =
             current.split_once('=').and_then(|(option, _)| Some((option, self.find_option(option)?)));
         let mut completion = match (self.option, attached) {
             (Some(option), _) => values(option, "", &names),
             (None, Some((name, option))) => values(option, &format!("{name}="), &names),
             (None, None) if current.starts_with('-') => Completion::Words(self.options()),
-            (None, None) => match self.positional() {
-                Some(argument) => values(argument, "", &names),
+            (None, None) => match self.positional().map(|argument| values(argument, "", &names)) {
+                Some(Completion::Files) => Completion::Files,
+                Some(Completion::Words(words)) => Completion::Words([self.commands(), words].concat()),
                 None => Completion::Words(self.commands()),
             },
         };
@@ -77,6 +95,12 @@ impl<'a> Position<'a> {
             words.retain(|word| word.starts_with(current));
         }
         completion
+    }
+
+    /// Whether the next word names a command of the program itself.
+    #[must_use]
+    pub fn expects_top_level_command(&self) -> bool {
+        self.is_top_level && self.positionals == 0 && self.option.is_none()
     }
 
     fn advance(&mut self, word: &str) {
@@ -124,11 +148,7 @@ impl<'a> Position<'a> {
         let candidate = |command: &Command| {
             format!("{}\t{}", command.get_name(), command.get_about().unwrap_or_default())
         };
-        let mut commands: Vec<String> = visible.map(candidate).collect();
-        if self.is_top_level {
-            commands.extend(external::installed(&external::folders()));
-        }
-        commands
+        visible.filter(|_| self.positionals == 0).map(candidate).collect()
     }
 }
 
