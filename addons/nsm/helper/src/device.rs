@@ -9,18 +9,14 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use anyhow::{Context, Result, anyhow, ensure};
 use futures_util::TryStreamExt;
 use rtnetlink::packet_route::address::AddressHeaderFlags;
+use rtnetlink::packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
 use rtnetlink::{Handle, LinkUnspec};
-use rustix::thread::{LinkNameSpaceType, Uid, move_into_link_name_space, set_thread_res_uid};
-use socket2::{Domain, Socket, Type};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::task::JoinSet;
 use tun_rs::{DeviceBuilder, Layer};
 
-use crate::{NAME_IN_USE, Plan, routes};
+use crate::{NAME_IN_USE, Plan, check, routes};
 
-/// The type of the file system of namespaces (statfs(2)).
-const NSFS_MAGIC: rustix::fs::FsWord = 0x6e73_6673;
-/// IFNAMSIZ without the terminating zero.
-const NAME_MAX: usize = 15;
 const PING_GROUPS: &str = "/proc/sys/net/ipv4/ping_group_range";
 const IPV6_OFF: &str = "/proc/sys/net/ipv6/conf/default/disable_ipv6";
 /// The highest first byte of a unicast address. A bridge takes the lowest address of its ports, and must keep its own.
@@ -31,66 +27,80 @@ const PORT_MAC_START: u8 = 0xfe;
 /// # Errors
 /// A sentence for the user.
 pub async fn replace(namespace: File, plan: &Plan) -> Result<OwnedFd> {
+    check::plan(plan)?;
     let mut tasks = JoinSet::new();
     let there = inside(&namespace, || connect(&mut tasks))?;
     if let Some(old) = index(&there, &plan.name).await {
         let _already_gone = there.link().del(old).execute().await;
     }
-    create(&namespace.into(), Some(plan)).await?.context("no device was created")
+    create(&namespace.into(), plan).await
 }
 
-/// Creates the device of a plan. Without a plan, it only removes old rules.
-pub(crate) async fn create(namespace: &OwnedFd, plan: Option<&Plan>) -> Result<Option<OwnedFd>> {
-    // Opening any other file as root could have effects, or block.
-    ensure!(
-        rustix::fs::fstatfs(namespace)?.f_type == NSFS_MAGIC,
-        "the descriptor is not a network namespace"
-    );
-    let namespace = File::open(format!("/proc/self/fd/{}", namespace.as_raw_fd()))?;
+/// Removes the rules of devices that no longer exist, if the user owns the namespace.
+pub(crate) async fn remove_rules(namespace: &OwnedFd, uid: u32) -> Result<()> {
+    let namespace = open_as(namespace, uid)?;
+    let mut tasks = JoinSet::new();
+    routes::remove_rules(&inside(&namespace, || connect(&mut tasks))?).await
+}
+
+/// Creates the device of a plan.
+pub(crate) async fn create(namespace: &OwnedFd, plan: &Plan) -> Result<OwnedFd> {
+    check::plan(plan)?;
+    let namespace = open_as(namespace, plan.uid)?;
     // A netlink socket keeps its namespace alive too. These tasks own the sockets, and end with this function.
     let mut tasks = JoinSet::new();
     let there = inside(&namespace, || connect(&mut tasks))?;
-    let Some(plan) = plan else { return routes::remove_rules(&there).await.map(|()| None) };
-
-    inside(&namespace, || require_owner(plan.uid))?;
-    there.link().set(LinkUnspec::new_with_name("lo").up().build()).execute().await?;
     let name = &plan.name;
-    ensure!(
-        is_name(name),
-        "{name:?} is not an interface name: use 1 to {NAME_MAX} letters, digits, '.', '_' and '-'"
-    );
     ensure!(index(&there, name).await.is_none(), "{NAME_IN_USE} {name}: choose another name");
     if plan.addresses.iter().any(|address| address.addr().is_ipv6()) {
         let is_off = inside(&namespace, || Ok(fs::read(IPV6_OFF)?)).is_ok_and(|value| value != b"0\n");
         ensure!(!is_off, "IPv6 is off in the namespace: turn it on, or offer the service with IPv4 only");
     }
+    let bridge = match &plan.bridge {
+        Some(name) => {
+            Some(bridge_index(&there, name).await.with_context(|| format!("there is no bridge {name:?}"))?)
+        }
+        None => None,
+    };
 
+    there.link().set(LinkUnspec::new_with_name("lo").up().build()).execute().await?;
     let layer = if plan.is_ethernet { Layer::L2 } else { Layer::L3 };
     let builder = DeviceBuilder::new().name("hm-new%d").layer(layer).offload(true).inherit_enable_state();
     let device = builder.build_sync().context("cannot create a device; is /dev/net/tun available?")?;
     let mut mac = plan.mac;
-    if plan.is_ethernet && plan.bridge.is_some() && mac.is_none() {
+    if bridge.is_some() && mac.is_none() {
         mac.insert(device.mac_address()?)[0] = PORT_MAC_START;
     }
     let moved = LinkUnspec::new_with_index(device.if_index()?).setns_by_fd(namespace.as_raw_fd()).name(name);
     connect(&mut tasks)?.link().set(moved.build()).execute().await.context("cannot move the device")?;
-    configure(&there, &Plan { mac, ..plan.clone() })
+    if !check::accepts_advertisements(plan) {
+        // Only this file has the setting. It is missing without IPv6, and read-only if the helper runs in a container.
+        let path = format!("/proc/sys/net/ipv6/conf/{name}/accept_ra");
+        let _unavailable = inside(&namespace, || Ok(fs::write(path, "0")?));
+    }
+    configure(&there, &Plan { mac, ..plan.clone() }, bridge)
         .await
         .with_context(|| format!("cannot configure {name}"))?;
     // Containers often have a read-only /proc/sys. The wire works without ping sockets.
     let _read_only = inside(&namespace, allow_ping);
-    Ok(Some(device.as_fd().try_clone_to_owned()?))
+    Ok(device.as_fd().try_clone_to_owned()?)
 }
 
-async fn configure(netlink: &Handle, plan: &Plan) -> Result<()> {
+/// Opens a namespace that the user owns.
+fn open_as(namespace: &OwnedFd, uid: u32) -> Result<File> {
+    let namespace = check::open_namespace(namespace)?;
+    inside(&namespace, || check::require_owner(uid))?;
+    Ok(namespace)
+}
+
+async fn configure(netlink: &Handle, plan: &Plan, bridge: Option<u32>) -> Result<()> {
     let device = index(netlink, &plan.name).await.context("it has disappeared")?;
     let mut link = LinkUnspec::new_with_index(device).mtu(plan.mtu.into()).up();
     if let Some(mac) = plan.mac.filter(|_| plan.is_ethernet) {
         link = link.address(mac.into());
     }
-    if let Some(bridge) = &plan.bridge {
-        let index = index(netlink, bridge).await.with_context(|| format!("there is no bridge {bridge:?}"))?;
-        link = link.controller(index);
+    if let Some(bridge) = bridge {
+        link = link.controller(bridge);
     }
     netlink.link().set(link.build()).execute().await?;
     for address in &plan.addresses {
@@ -103,18 +113,6 @@ async fn configure(netlink: &Handle, plan: &Plan) -> Result<()> {
         netlink.neighbours().add(device, *address).link_layer_address(mac).replace().execute().await?;
     }
     routes::add(netlink, device, plan).await
-}
-
-/// Permanently drops this thread to the user's rights, and tries an operation that needs a capability in the
-/// namespace.
-fn require_owner(uid: u32) -> Result<()> {
-    // For the kernel, this ID means "unchanged".
-    ensure!(uid != u32::MAX, "there is no user {uid}");
-    let user = Uid::from_raw(uid);
-    set_thread_res_uid(user, user, user)?;
-    let is_owner = Socket::new(Domain::IPV4, Type::DGRAM, None)?.set_mark(1).is_ok();
-    ensure!(is_owner, "user {uid} does not own this network namespace: use sudo, or join the group hopmesh");
-    Ok(())
 }
 
 /// Runs `work` on a new thread in the namespace.
@@ -139,7 +137,18 @@ fn connect(tasks: &mut JoinSet<()>) -> Result<Handle> {
 }
 
 async fn index(netlink: &Handle, name: &str) -> Option<u32> {
-    Some(netlink.link().get().match_name(name.to_owned()).execute().try_next().await.ok()??.header.index)
+    Some(find(netlink, name).await?.header.index)
+}
+
+/// Other controllers do not count: a port of a bond would receive a share of the machine's own packets.
+async fn bridge_index(netlink: &Handle, name: &str) -> Option<u32> {
+    let link = find(netlink, name).await?;
+    let is_bridge = |attribute: &LinkAttribute| matches!(attribute, LinkAttribute::LinkInfo(all) if all.contains(&LinkInfo::Kind(InfoKind::Bridge)));
+    link.attributes.iter().any(is_bridge).then_some(link.header.index)
+}
+
+async fn find(netlink: &Handle, name: &str) -> Option<LinkMessage> {
+    netlink.link().get().match_name(name.to_owned()).execute().try_next().await.ok()?
 }
 
 /// Allows ping sockets. NSM's client checks its wire with them, and a new namespace denies them to all
@@ -149,9 +158,4 @@ fn allow_ping() -> Result<()> {
         fs::write(PING_GROUPS, format!("0 {}", i32::MAX))?;
     }
     Ok(())
-}
-
-fn is_name(name: &str) -> bool {
-    (1..=NAME_MAX).contains(&name.len())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }

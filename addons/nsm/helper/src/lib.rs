@@ -3,13 +3,15 @@
 //! The client connects, sends a namespace descriptor and a [`Plan`] as JSON, and closes its direction. The helper replies
 //! with the device's descriptor and a `Result` as JSON. It keeps no state, runs no program, and never sees a packet.
 
+mod check;
 mod device;
+mod limits;
 mod routes;
+mod server;
 
 use std::net::IpAddr;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use api::DescriptorStream;
@@ -17,20 +19,34 @@ use ipnet::IpNet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::UnixStream;
 use tokio::time::timeout;
 
+pub use check::require_owner;
 pub use device::{inside, replace};
+pub use server::serve;
+
+use crate::limits::{MESSAGE_MAX, TIMEOUT};
 
 /// The start of the error from [`create`] for a name that is in use.
 const NAME_IN_USE: &str = "the namespace already has an interface";
 
-/// Bytes of a message: a plan with a thousand routes.
-const MESSAGE_MAX: u64 = 128 << 10;
-/// Time for one request. It takes milliseconds, but the kernel handles changes to interfaces one at a time.
-const TIMEOUT: Duration = Duration::from_secs(15);
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Request {
+    Create(Plan),
+    RemoveRules(Cleanup),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Cleanup {
+    /// As in a [`Plan`].
+    uid: u32,
+}
 
 /// A device and its configuration. The helper also brings up `lo`, and allows ping without root if no group may use it.
+/// The device ignores IPv6 router advertisements, unless it is a TAP device without addresses and bridge.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
@@ -95,7 +111,9 @@ pub fn socket(state_dir: Option<&Path>) -> PathBuf {
 /// # Errors
 /// A sentence for the user. The device does not exist then.
 pub async fn create(socket: &Path, namespace: BorrowedFd<'_>, plan: &Plan) -> Result<OwnedFd> {
-    call(socket, namespace, Some(plan)).await?.context("the wire helper has returned no device")
+    call(socket, namespace, Request::Create(plan.clone()))
+        .await?
+        .context("the wire helper has returned no device")
 }
 
 /// Whether [`create`] has failed because the namespace already has an interface with that name.
@@ -106,17 +124,18 @@ pub fn is_name_in_use(error: &anyhow::Error) -> bool {
 }
 
 /// Removes the [`Rule`]s of devices that no longer exist. The kernel removes everything else with the device.
+/// `uid` is the requesting user, as in a [`Plan`].
 ///
 /// # Errors
 /// A sentence for the user.
-pub async fn remove_rules(socket: &Path, namespace: BorrowedFd<'_>) -> Result<()> {
-    call(socket, namespace, None).await.map(drop)
+pub async fn remove_rules(socket: &Path, namespace: BorrowedFd<'_>, uid: u32) -> Result<()> {
+    call(socket, namespace, Request::RemoveRules(Cleanup { uid })).await.map(drop)
 }
 
-async fn call(socket: &Path, namespace: BorrowedFd<'_>, plan: Option<&Plan>) -> Result<Option<OwnedFd>> {
+async fn call(socket: &Path, namespace: BorrowedFd<'_>, request: Request) -> Result<Option<OwnedFd>> {
     let exchange = async {
         let mut stream = DescriptorStream::new(UnixStream::connect(socket).await?, 1);
-        send(&mut stream, &plan, Some(namespace.try_clone_to_owned()?)).await?;
+        send(&mut stream, &request, Some(namespace.try_clone_to_owned()?)).await?;
         receive::<Result<(), String>>(&mut stream).await
     };
     let silent = || {
@@ -145,30 +164,4 @@ async fn receive<T: DeserializeOwned>(stream: &mut DescriptorStream) -> Result<(
     let mut json = vec![];
     stream.take(MESSAGE_MAX).read_to_end(&mut json).await?;
     Ok((serde_json::from_slice(&json)?, stream.descriptors().take(0)))
-}
-
-/// Answers one request at a time. The permissions of the socket decide who may send them.
-///
-/// # Errors
-/// If the listener fails.
-pub async fn serve(listener: UnixListener) -> Result<()> {
-    loop {
-        let (stream, _) = listener.accept().await?;
-        // A device that its caller does not receive is deleted with the stream.
-        let _caller_is_gone = timeout(TIMEOUT, answer(stream)).await;
-    }
-}
-
-async fn answer(stream: UnixStream) -> Result<()> {
-    let mut stream = DescriptorStream::new(stream, 1);
-    let created = async {
-        let (plan, namespace) =
-            receive::<Option<Plan>>(&mut stream).await.context("the plan is not valid")?;
-        device::create(&namespace.context("the request has no namespace")?, plan.as_ref()).await
-    };
-    let (result, device) = match created.await {
-        Ok(device) => (Ok(()), device),
-        Err(error) => (Err(format!("{error:#}")), None),
-    };
-    send(&mut stream, &result, device).await
 }

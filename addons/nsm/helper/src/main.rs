@@ -9,15 +9,22 @@ use clap::Parser;
 use rustix::fs::Mode;
 
 /// Create the devices of virtual wires; normally started by hopmesh-wire-helper.socket
+///
+/// Neither the node nor hopmesh-nsm(1) may enter other network namespaces. This helper runs as root, creates a device in
+/// the namespace that the manager passes, sets its addresses and routes, and returns the device. It keeps no state, runs
+/// no program, and never sees a packet.
+///
+/// It serves the listening socket on its standard input. Without one, it listens at /run/hopmesh-wire-helper.socket, or
+/// at wire-helper.sock in the directory of --state-dir.
 #[derive(Parser)]
-#[command(version)]
+#[command(name = "hopmesh-wire-helper", version)]
 struct Command {
     #[command(flatten)]
     options: sdk::Options,
 }
 
 fn main() -> ExitCode {
-    let options = Command::parse().options;
+    let options = sdk::parse::<Command>().options;
     sdk::run(sdk::serve(async {
         let listener = listen(&options)?;
         listener.set_nonblocking(true)?;

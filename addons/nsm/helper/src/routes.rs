@@ -3,21 +3,22 @@
 //! Rules outlive their device. The number of a rule's table contains the index of the device, so that old rules can be
 //! found without any state.
 
+use std::future::ready;
 use std::net::IpAddr;
 
-use anyhow::{Context, Result, ensure};
-use futures_util::TryStreamExt;
+use anyhow::{Context, Result};
+use futures_util::{StreamExt, TryStreamExt};
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::route::RouteScope;
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange};
 use rtnetlink::{Handle, IpVersion, RouteMessageBuilder};
 
+use crate::limits::{OLD_RULES_MAX, RULES_MAX};
 use crate::{Plan, Route, Rule};
 
 const MAIN_TABLE: u32 = 254;
 /// The first number of our tables: far above the numbers that people and other programs choose.
 const FIRST_TABLE: u32 = 0x6800_0000;
-const RULES_MAX: u32 = 64;
 /// The lowest metric of our routes. It exceeds those of the kernel and of DHCP clients, so an equal route
 /// that the namespace already has stays in use.
 const FIRST_METRIC: u32 = 2000;
@@ -25,12 +26,11 @@ const FIRST_METRIC: u32 = 2000;
 const PRIORITY: u32 = 32_668;
 
 pub(crate) async fn add(netlink: &Handle, device: u32, plan: &Plan) -> Result<()> {
-    ensure!(plan.rules.len() <= RULES_MAX as usize, "a wire may have {RULES_MAX} routing policies");
     remove_rules(netlink).await?;
     add_routes(netlink, device, plan, MAIN_TABLE, &plan.routes).await?;
     for (position, rule) in (0..).zip(&plan.rules) {
-        let table = device.checked_mul(RULES_MAX).and_then(|first| first.checked_add(FIRST_TABLE + position));
-        let table = table.context("the index of the interface is too high for routing policies")?;
+        let table = table_of(device, position)
+            .context("the index of the interface is too high for routing policies")?;
         add_routes(netlink, device, plan, table, &rule.routes).await?;
         add_rule(netlink, table, rule).await.with_context(|| format!("rule from {}", rule.from))?;
     }
@@ -40,11 +40,11 @@ pub(crate) async fn add(netlink: &Handle, device: u32, plan: &Plan) -> Result<()
 /// Removes our rules for devices that no longer exist.
 pub(crate) async fn remove_rules(netlink: &Handle) -> Result<()> {
     for family in [IpVersion::V4, IpVersion::V6] {
+        let all = netlink.rule().get(family).execute();
+        let ours = all.try_filter_map(|rule| ready(Ok(device_of(&rule).map(|device| (device, rule)))));
         // A disabled address family has no rules.
-        let rules: Vec<_> = netlink.rule().get(family).execute().try_collect().await.unwrap_or_default();
-        let is_ours = |rule: &RuleMessage| rule.attributes.contains(&RuleAttribute::Priority(PRIORITY));
-        for rule in rules.into_iter().filter(is_ours) {
-            let Some(device) = rule.attributes.iter().find_map(device_of) else { continue };
+        let rules: Vec<_> = ours.take(OLD_RULES_MAX).try_collect().await.unwrap_or_default();
+        for (device, rule) in rules {
             if netlink.link().get().match_index(device).execute().try_next().await.is_err() {
                 netlink.rule().del(rule).execute().await?;
             }
@@ -53,9 +53,21 @@ pub(crate) async fn remove_rules(netlink: &Handle) -> Result<()> {
     Ok(())
 }
 
-fn device_of(attribute: &RuleAttribute) -> Option<u32> {
-    let RuleAttribute::Table(table) = attribute else { return None };
-    Some(table.checked_sub(FIRST_TABLE)? / RULES_MAX)
+/// The owner of a namespace can choose the index of a device, so the number must not wrap around to another table.
+fn table_of(device: u32, position: u32) -> Option<u32> {
+    device.checked_mul(RULES_MAX)?.checked_add(FIRST_TABLE + position)
+}
+
+/// The index of the device for which we have added a rule. `None` for the rules of other programs.
+fn device_of(rule: &RuleMessage) -> Option<u32> {
+    let device = |attribute: &RuleAttribute| {
+        let RuleAttribute::Table(table) = attribute else { return None };
+        Some(table.checked_sub(FIRST_TABLE)? / RULES_MAX)
+    };
+    rule.attributes
+        .iter()
+        .find_map(device)
+        .filter(|_| rule.attributes.contains(&RuleAttribute::Priority(PRIORITY)))
 }
 
 /// The metric contains the index of the device, so the routes of two wires never collide.
@@ -89,4 +101,31 @@ async fn add_rule(netlink: &Handle, table: u32, rule: &Rule) -> Result<()> {
     message.attributes.extend(rule.source_ports.map(range).map(RuleAttribute::SourcePortRange));
     message.attributes.extend(rule.destination_ports.map(range).map(RuleAttribute::DestinationPortRange));
     Ok(request.execute().await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rule(priority: u32, table: u32) -> RuleMessage {
+        let mut rule = RuleMessage::default();
+        rule.attributes = vec![RuleAttribute::Priority(priority), RuleAttribute::Table(table)];
+        rule
+    }
+
+    #[test]
+    fn a_table_names_its_device_and_never_wraps_around() {
+        for position in [0, RULES_MAX - 1] {
+            assert_eq!(device_of(&rule(PRIORITY, table_of(7, position).unwrap())), Some(7));
+        }
+        let wraps_to_main = (MAIN_TABLE.wrapping_sub(FIRST_TABLE) / RULES_MAX, MAIN_TABLE % RULES_MAX);
+        assert_eq!(table_of(wraps_to_main.0, wraps_to_main.1), None);
+        assert_eq!(table_of(i32::MAX as u32, 0), None);
+    }
+
+    #[test]
+    fn the_rules_of_other_programs_are_never_removed() {
+        assert_eq!(device_of(&rule(PRIORITY, MAIN_TABLE)), None);
+        assert_eq!(device_of(&rule(PRIORITY + 1, FIRST_TABLE + RULES_MAX)), None);
+    }
 }
