@@ -1,310 +1,324 @@
-//! Request and Close: decides whether a client gets a new vwire, a refresh, or the manager of another network.
+//! Decides how one request of a client gets its vwire. A state machine without I/O; `clients` drives it.
 //!
-//! For a vwire of this network, it chooses an endpoint, asks that endpoint's manager, and configures the client's device
-//! from the answer.
+//! ```text
+//! Authorizing ─ known end ─────────────────────────────▶ Calling ─▶ Configuring ─▶ Done
+//!      ├─────── the service `mesh` ─────────▶ Opening ────────────▶ Configuring ─▶ Done
+//!      └─────── other services ─▶ Reading ─▶ Opening ─▶ Calling ─▶ Configuring ─▶ Done
+//! ```
+//!
+//! After a failed refresh, the request continues as if it had no end. After a failed candidate, it opens an end for the
+//! next one, or pauses and reads the directory again. An event that the state does not expect is ignored.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::collections::VecDeque;
+use std::mem;
 use std::rc::Rc;
+use std::time::Instant;
 
-use api::{OpenWireRequest, WireRole};
+use api::{OpenWireRequest, Wire, WireRole};
 use ipnet::IpNet;
-use nsm_protocol::connection::{Connection, State};
-use nsm_protocol::connectioncontext::{ConnectionContext, DnsConfig, DnsContext, IpContext, Route};
-use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use nsm_helper::Plan;
+use nsm_protocol::connection;
+use nsm_protocol::connectioncontext::ConnectionContext;
+use ring::digest::{SHA256, digest};
 use tonic::{Code, Result, Status};
 
 use crate::annotation::{Annotation, describe_end};
-use crate::device::{Namespace, check_size};
 use crate::directory::{Directory, MESH, Offer, payload};
-use crate::end::{CloseReason, End, Key, Owner, client_id, new_vwire};
-use crate::gateway::Gateway;
-use crate::limits::{CALL_TIMEOUT, REGISTRATION_TIMEOUT, RETRY};
-use crate::link::Links;
-use crate::message::{Call, EndState, Open, excerpt};
-use crate::policy::Policy;
-use crate::table::Table;
-use crate::{plan, selection};
+use crate::end::new_vwire;
+use crate::limits::RETRY;
+use crate::message::{EndState, Open};
+use crate::request::{self, Request};
+use crate::search::{Candidate, RoundRobin, Search};
+use crate::{device, plan};
 
-/// A checked request, whose path ends with our segment.
-pub(crate) struct Request {
-    pub(crate) owner: Owner,
-    pub(crate) connection: Connection,
-    pub(crate) namespace: Namespace,
+pub(crate) struct Client<'a> {
+    request: &'a Request,
+    facts: Facts<'a>,
+    state: State,
+    outputs: VecDeque<Output>,
 }
 
-impl Request {
-    /// The state of the end with this ID, before the endpoint's answer.
-    pub(crate) fn initial_state(&self, id: &str) -> EndState {
-        let mut connection = Connection { id: id.into(), state: State::Up.into(), ..self.connection.clone() };
-        if let Some(own) = connection.path.as_mut().and_then(|path| path.path_segments.last_mut()) {
-            own.id = id.into();
-        }
-        EndState { connection, owner: self.owner, ..EndState::default() }
-    }
-
-    /// The service without `@NETWORK`.
-    pub(crate) fn service(&self) -> &str {
-        self.connection.network_service.split('@').next().unwrap_or_default()
-    }
-
-    pub(crate) fn excluded_prefixes(&self) -> Vec<String> {
-        let ip = self.connection.context.as_ref().and_then(|context| context.ip_context.as_ref());
-        ip.map(|ip| ip.excluded_prefixes.clone()).unwrap_or_default()
-    }
-}
-
-/// Serves the clients of this machine.
-pub(crate) struct Clients {
+/// The circumstances of a request.
+pub(crate) struct Facts<'a> {
+    /// The name of this manager's network.
+    pub(crate) network: &'a str,
     /// The prefixes in which no client of this machine accepts addresses or routes.
-    pub(crate) excluded: Vec<IpNet>,
-    pub(crate) policy: Rc<Policy>,
-    pub(crate) directory: watch::Receiver<Directory>,
-    pub(crate) table: Rc<Table>,
-    pub(crate) links: Rc<Links>,
-    pub(crate) gateway: Gateway,
-    /// The position of the round robin for each set of candidate endpoints, by a hash of the set.
-    pub(crate) positions: RefCell<BTreeMap<u16, usize>>,
+    pub(crate) excluded: &'a [IpNet],
+    /// Why the request has no namespace, which a new end needs.
+    pub(crate) namespace_error: Option<Status>,
+    /// Random bytes for the IDs and numbers of new ends.
+    pub(crate) seed: [u8; 32],
 }
 
-impl Clients {
-    /// Creates or refreshes the vwire with the client's ID.
-    pub(crate) async fn request(&self, request: &Request) -> Result<Connection> {
+/// The description of an end.
+#[derive(Clone)]
+pub(crate) struct Draft {
+    pub(crate) vwire: OpenWireRequest,
+    pub(crate) state: EndState,
+}
+
+/// Work for the driver, which finishes each before it polls for the next. "The end" is the known or the last opened one.
+pub(crate) enum Output {
+    /// Close the known end, because this request replaces it.
+    CloseKnown,
+    /// Ask the access policy, and call [`Client::handle_authorization`].
+    Authorize,
+    /// Call [`Client::handle_directory`].
+    ReadDirectory,
+    /// Create an end, open it in the node, and call [`Client::handle_opened`].
+    Open(Box<Draft>),
+    /// Call the manager of the node with this ID, and then [`Client::handle_answer`].
+    Call(String, Box<Open>),
+    /// Give the end this state and device, and call [`Client::handle_configured`].
+    Configure(Box<EndState>, Box<anyhow::Result<Plan>>),
+    /// Free the new end, whose setup has failed.
+    Release,
+    /// The request has ended.
+    Finish(Outcome),
+    /// Call [`Client::handle_wake`] at this time, or when the directory changes. Without a time, no pause is running.
+    Wait(Option<Instant>),
+}
+
+pub(crate) enum Outcome {
+    /// Commit the end, and return its connection.
+    Granted,
+    /// Pass the request to the manager of another network.
+    Foreign,
+    Refused(Status),
+}
+
+enum State {
+    Authorizing(Option<Draft>),
+    Reading(Option<Search>),
+    Pausing(Search, Instant),
+    Opening(Purpose, Draft),
+    /// The string is the name of the endpoint's node.
+    Calling(Purpose, Draft, String),
+    Configuring(Purpose),
+    Done,
+}
+
+/// Why an end is being set up, which decides how the request continues after a failure.
+enum Purpose {
+    Refresh,
+    Guest,
+    Candidate(Search, Rc<Offer>),
+}
+
+impl<'a> Client<'a> {
+    /// `known` is the end that the client's user already has with the request's ID.
+    pub(crate) fn new(request: &'a Request, mut known: Option<Draft>, facts: Facts<'a>) -> Self {
         let wanted = &request.connection;
-        check_size(wanted)?;
-        let key = Key::Client(client_id(wanted), request.owner.uid);
-        let _lock = self.table.lock(&key).await;
-        if let Some(end) = self.table.get(&key)
-            && (wanted.state() == State::ReselectRequested
-                || end.connection().network_service != wanted.network_service)
-        {
-            self.table.close_locked(&end, CloseReason::Replaced).await;
+        let is_foreign =
+            wanted.network_service.split_once('@').is_some_and(|(_, name)| name != facts.network);
+        let mut client = Self { request, facts, state: State::Done, outputs: VecDeque::new() };
+        if let Err(error) = device::check_size(wanted) {
+            client.finish(Outcome::Refused(error));
+            return client;
         }
-        if self.gateway.is_in_other_network(&wanted.network_service) {
-            return self.gateway.request(request, self.table.get(&key)).await;
+        let is_replaced = |known: &mut Draft| {
+            wanted.state() == connection::State::ReselectRequested
+                || known.state.connection.network_service != wanted.network_service
+        };
+        if known.take_if(is_replaced).is_some() {
+            client.outputs.push_back(Output::CloseKnown);
         }
-        let user = self.policy.local_user(request.owner.uid);
-        self.policy.authorize_client(user, request.service(), wanted).await?;
-        if let Some(end) = self.table.get(&key) {
-            if self.refresh(&end, request).await.is_ok() {
-                self.table.commit(&end);
-                return Ok(end.connection());
-            }
-            self.table.close_locked(&end, CloseReason::Replaced).await;
-        }
-        request.namespace.as_ref().map_err(Clone::clone)?;
-        let end = if request.service() == MESH {
-            self.join_mesh(request).await?
+        if is_foreign {
+            client.finish(Outcome::Foreign);
         } else {
-            self.try_endpoints(request).await?
-        };
-        self.table.commit(&end);
-        Ok(end.connection())
+            client.enter(State::Authorizing(known), Output::Authorize);
+        }
+        client
     }
 
-    /// Closes the caller's vwire with this ID. An operator may close any end by the ID of our segment.
-    pub(crate) async fn close(&self, owner: Owner, id: &str, namespace: Namespace) -> Result<()> {
-        let key = Key::Client(id.into(), owner.uid);
-        // A request that the caller has abandoned may still be running.
-        drop(self.table.lock(&key).await);
-        let (end, reason) = match (self.table.get(&key), self.table.get(&Key::Id(id.into()))) {
-            (Some(end), _) => (end, CloseReason::ByClient),
-            (_, Some(end)) if owner.is_operator || end.owner().uid == owner.uid => {
-                (end, CloseReason::ByOperator)
+    pub(crate) fn handle_authorization(&mut self, result: Result<()>) {
+        match (mem::replace(&mut self.state, State::Done), result) {
+            (State::Authorizing(_), Err(error)) => self.finish(Outcome::Refused(error)),
+            (State::Authorizing(Some(known)), Ok(())) => self.refresh(known),
+            (State::Authorizing(None), Ok(())) => self.start_new_end(),
+            (other, _) => self.state = other,
+        }
+    }
+
+    /// `is_unreachable` receives the ID of a node.
+    pub(crate) fn handle_directory(
+        &mut self,
+        directory: &Directory,
+        turns: &mut RoundRobin,
+        is_unreachable: impl Fn(&str) -> bool,
+        now: Instant,
+    ) {
+        let State::Reading(search) = &mut self.state else { return };
+        let mut search = search.take().unwrap_or_else(|| Search::new(self.request, directory, now));
+        search.start_round(self.request, directory, turns, is_unreachable);
+        self.try_next(search, now);
+    }
+
+    pub(crate) fn handle_opened(&mut self, result: Result<Wire>, now: Instant) {
+        match (mem::replace(&mut self.state, State::Done), result) {
+            (State::Opening(purpose, _), Err(error)) => self.recover(purpose, error, now),
+            (State::Opening(Purpose::Guest, mut draft), Ok(guest)) => {
+                draft.state.connection.context = Some(request::guest_context(guest));
+                draft.state.connection.network_service_endpoint_name = MESH.into();
+                self.configure(Purpose::Guest, draft, "");
             }
-            (_, Some(_)) => return Err(nsm_protocol::denied()),
-            (None, None) => return Ok(()),
-        };
-        self.table.close(&end, reason).await;
-        self.table.devices.remove_rules(&end, namespace).await;
-        Ok(())
-    }
-
-    /// Tries each candidate until one accepts the vwire. Waits briefly for more candidates, because an endpoint may have
-    /// just started.
-    async fn try_endpoints(&self, request: &Request) -> Result<Rc<End>> {
-        let service = request.service();
-        let started = Instant::now();
-        let mut changes = self.directory.clone();
-        let definition = changes.borrow_and_update().service(service);
-        let labels = selection::label_options(&definition, &request.connection.labels);
-        let mut last_error = Status::not_found(format!(
-            "no endpoint offers the service {service:?} for this client: see `hopmesh wire list`, or add one with `hopmesh wire offer{}`",
-            excerpt(&labels)
-        ));
-        let mut refused = vec![];
-        while started.elapsed() < REGISTRATION_TIMEOUT {
-            for offer in self.candidates(request) {
-                let name = (offer.node.clone(), offer.endpoint.name.clone());
-                if refused.contains(&name) || started.elapsed() > CALL_TIMEOUT {
-                    continue;
-                }
-                last_error = match self.connect(request, &offer).await {
-                    Ok(end) => return Ok(end),
-                    Err(error) => error,
-                };
-                if !matches!(last_error.code(), Code::NotFound | Code::Unavailable) {
-                    refused.push(name);
-                }
+            (State::Opening(purpose, mut draft), Ok(opened)) => {
+                let context = draft.state.connection.context.get_or_insert_default();
+                context.mtu = plan::mtu(opened.mtu, context.mtu);
+                self.call(purpose, draft, opened.peer);
             }
-            let _changed_or_due = timeout(RETRY, changes.changed()).await;
+            (other, _) => self.state = other,
         }
-        Err(last_error)
     }
 
-    /// Endpoints on reachable machines come first, and among them the endpoint that the request names.
-    fn candidates(&self, request: &Request) -> Vec<Rc<Offer>> {
-        let directory = self.directory.borrow();
-        let wanted = &request.connection;
-        let service = directory.service(request.service());
-        let offers = directory.offers.get(request.service()).cloned().unwrap_or_default();
-        let mut offers = selection::candidates(&service, &wanted.labels, offers, |offer| &offer.endpoint);
-        let position = self.advance(&offers);
-        let rank = |offer: &Rc<Offer>| {
-            let is_named = offer.endpoint.name == wanted.network_service_endpoint_name;
-            (self.links.transport.has_failed(&offer.node), !is_named)
-        };
-        selection::order(&mut offers, position, rank);
-        offers
-    }
-
-    /// The next position of the round robin for these candidates.
-    fn advance(&self, offers: &[Rc<Offer>]) -> usize {
-        let mut hasher = DefaultHasher::new();
-        offers.iter().for_each(|offer| (&offer.node, &offer.endpoint.name).hash(&mut hasher));
-        let mut positions = self.positions.borrow_mut();
-        // A random start spreads the first vwires of many machines.
-        let position =
-            positions.entry(hasher.finish() as u16).or_insert_with(|| sdk::random::<1>()[0].into());
-        *position = position.wrapping_add(1);
-        *position
-    }
-
-    /// Opens a vwire to an endpoint. The caller holds the lock of the end, and commits it.
-    async fn connect(&self, request: &Request, offer: &Offer) -> Result<Rc<End>> {
-        let vwire = OpenWireRequest {
-            peer_id: offer.node.clone(),
-            number: u32::from_ne_bytes(sdk::random()) >> 1,
-            is_ethernet: self.directory.borrow().is_ethernet(request.service(), &offer.node),
-            ..new_vwire(WireRole::Client, request.service())
-        };
-        let mut state = EndState { peer_uid: offer.uid, ..request.initial_state(&vwire.id) };
-        let connection = &mut state.connection;
-        if Annotation::Role.get(connection).is_some()
-            && connection.network_service_endpoint_name != offer.endpoint.name
-        {
-            // The context is the answer of another endpoint.
-            connection.context = None;
-        }
-        connection.network_service_endpoint_name.clone_from(&offer.endpoint.name);
-        let end = self.table.create(vwire, state.clone())?;
-        let opened = self.table.devices.open(&end).await?;
-        let context = state.connection.context.get_or_insert_default();
-        context.mtu = plan::mtu(opened.mtu, context.mtu);
-        let setup = async {
-            state.connection.context = Some(self.call_endpoint(&end, request, &state.connection).await?);
-            self.configure(&end, request, state, &opened.peer).await
-        };
-        let setup = setup.await;
-        self.table.release_on_error(end, setup).await
-    }
-
-    /// Makes the client's device a guest of this node.
-    async fn join_mesh(&self, request: &Request) -> Result<Rc<End>> {
-        let mut vwire = new_vwire(WireRole::Guest, "");
-        vwire.service =
-            request.connection.labels.get("name").cloned().unwrap_or_else(|| format!("wire-{:.8}", vwire.id));
-        if !request.owner.is_operator {
-            // The policy grants access by the names of guests.
-            vwire.service += &format!("-u{}", request.owner.uid);
-        }
-        let mut state = request.initial_state(&vwire.id);
-        let end = self.table.create(vwire, state.clone())?;
-        state.connection.context = Some(guest_context(self.table.devices.open(&end).await?));
-        state.connection.network_service_endpoint_name = MESH.into();
-        let setup = self.configure(&end, request, state, "").await;
-        self.table.release_on_error(end, setup).await
-    }
-
-    /// A vwire keeps its endpoint even while the other manager restarts. Only an expired lease shows that it is gone.
-    async fn refresh(&self, end: &End, request: &Request) -> Result<()> {
-        let previous = end.state.borrow().clone();
-        let node = Annotation::Node.get(&previous.connection).unwrap_or_default().to_owned();
-        let mut state = EndState { peer_uid: previous.peer_uid, ..request.initial_state(&end.vwire.id) };
-        state.connection.context = previous.connection.context;
-        state.connection.network_service_endpoint_name = previous.connection.network_service_endpoint_name;
-        if end.role() == WireRole::Client {
-            match self.call_endpoint(end, request, &state.connection).await {
-                Err(error) if error.code() == Code::Unavailable => {}
-                answer => state.connection.context = Some(answer?),
+    /// Receives the context with which the endpoint has answered.
+    pub(crate) fn handle_answer(&mut self, result: Result<ConnectionContext>, now: Instant) {
+        match (mem::replace(&mut self.state, State::Done), result) {
+            (State::Calling(purpose, mut draft, node), Ok(answer)) => {
+                let context = draft.state.connection.context.get_or_insert_default();
+                *context = ConnectionContext { mtu: plan::mtu(context.mtu, answer.mtu), ..answer };
+                self.configure(purpose, draft, &node);
             }
+            // A vwire keeps its endpoint while the other manager restarts. Only an expired lease shows that it is gone.
+            (State::Calling(Purpose::Refresh, draft, node), Err(error))
+                if error.code() == Code::Unavailable =>
+            {
+                self.configure(Purpose::Refresh, draft, &node);
+            }
+            (State::Calling(purpose, ..), Err(error)) => self.abandon(purpose, error, now),
+            (other, _) => self.state = other,
         }
-        self.configure(end, request, state, &node).await
     }
 
-    /// Returns the context with which the endpoint answers.
-    async fn call_endpoint(
-        &self,
-        end: &End,
-        request: &Request,
-        connection: &Connection,
-    ) -> Result<ConnectionContext> {
-        let mut context = connection.context.clone().unwrap_or_default();
-        context.ip_context.get_or_insert_default().excluded_prefixes = self.excluded_for(request);
-        let mtu = context.mtu;
-        let connection = Connection {
-            network_service: end.vwire.service.clone(),
-            network_service_endpoint_name: connection.network_service_endpoint_name.clone(),
-            labels: connection.labels.clone(),
-            payload: payload(end.vwire.is_ethernet).into(),
-            context: Some(context),
-            ..Connection::default()
+    pub(crate) fn handle_configured(&mut self, result: Result<()>, now: Instant) {
+        match (mem::replace(&mut self.state, State::Done), result) {
+            (State::Configuring(_), Ok(())) => self.finish(Outcome::Granted),
+            (State::Configuring(purpose), Err(error)) => self.abandon(purpose, error, now),
+            (other, _) => self.state = other,
+        }
+    }
+
+    pub(crate) fn handle_wake(&mut self, now: Instant) {
+        match mem::replace(&mut self.state, State::Done) {
+            State::Pausing(search, _) => match search.failure(now) {
+                Some(error) => self.finish(Outcome::Refused(error)),
+                None => self.enter(State::Reading(Some(search)), Output::ReadDirectory),
+            },
+            other @ (State::Authorizing(_)
+            | State::Reading(_)
+            | State::Opening(..)
+            | State::Calling(..)
+            | State::Configuring(_)
+            | State::Done) => self.state = other,
+        }
+    }
+
+    pub(crate) fn poll_output(&mut self) -> Output {
+        let deadline = if let State::Pausing(_, until) = self.state { Some(until) } else { None };
+        self.outputs.pop_front().unwrap_or(Output::Wait(deadline))
+    }
+
+    fn refresh(&mut self, Draft { vwire, state }: Draft) {
+        let node = Annotation::Node.get(&state.connection).unwrap_or_default().to_owned();
+        let draft = Draft { state: self.request.state_after(&vwire.id, state), vwire };
+        if draft.vwire.role() == WireRole::Client {
+            self.call(Purpose::Refresh, draft, node);
+        } else {
+            self.configure(Purpose::Refresh, draft, &node);
+        }
+    }
+
+    fn start_new_end(&mut self) {
+        if let Some(error) = self.facts.namespace_error.take() {
+            return self.finish(Outcome::Refused(error));
+        }
+        if self.request.service() != MESH {
+            return self.enter(State::Reading(None), Output::ReadDirectory);
+        }
+        let (id, _) = self.next_id_and_number();
+        let state = self.request.initial_state(&id);
+        let name = self.request.guest_name(&id);
+        self.open(Purpose::Guest, Draft { vwire: new_vwire(id, WireRole::Guest, &name), state });
+    }
+
+    fn try_next(&mut self, mut search: Search, now: Instant) {
+        let Some(Candidate { offer, is_ethernet }) = search.next(now) else {
+            self.state = State::Pausing(search, now + RETRY);
+            return;
         };
+        let (id, number) = self.next_id_and_number();
+        let state = self.request.state_for(&id, &offer);
+        let vwire = new_vwire(id, WireRole::Client, self.request.service());
+        let vwire = OpenWireRequest { peer_id: offer.node.clone(), number, is_ethernet, ..vwire };
+        self.open(Purpose::Candidate(search, offer), Draft { vwire, state });
+    }
+
+    fn open(&mut self, purpose: Purpose, draft: Draft) {
+        self.enter(State::Opening(purpose, draft.clone()), Output::Open(draft.into()));
+    }
+
+    fn call(&mut self, purpose: Purpose, draft: Draft, node: String) {
+        let excluded = self.request.excluded_prefixes(self.facts.excluded);
         let open = Open {
-            number: end.vwire.number,
-            uid: request.owner.uid,
-            connection,
-            is_refresh: self.table.contains(end),
+            number: draft.vwire.number,
+            uid: self.request.owner.uid,
+            connection: request::onward(&draft.vwire, &draft.state.connection, excluded),
+            is_refresh: matches!(purpose, Purpose::Refresh),
         };
-        let reply = self.links.call(&end.vwire.peer_id, Call::Open(open.into())).await?;
-        let answer = reply.context.unwrap_or_default();
-        Ok(ConnectionContext { mtu: plan::mtu(mtu, answer.mtu), ..answer })
+        let output = Output::Call(draft.vwire.peer_id.clone(), open.into());
+        self.enter(State::Calling(purpose, draft, node), output);
     }
 
-    async fn configure(&self, end: &End, request: &Request, mut state: EndState, node: &str) -> Result<()> {
+    fn configure(&mut self, purpose: Purpose, Draft { vwire, mut state }: Draft, node: &str) {
         describe_end(&mut state.connection, "client", node);
-        state.connection.payload = payload(end.vwire.is_ethernet).into();
+        state.connection.payload = payload(vwire.is_ethernet).into();
         let context = state.connection.context.get_or_insert_default();
         // NSM's client crashes without a DNS context.
         context.dns_context.get_or_insert_default();
         // That client repeats our answer in its next request, so the endpoint must not be able to edit the exclusions.
-        context.ip_context.get_or_insert_default().excluded_prefixes = request.excluded_prefixes();
-        let excluded = if end.role() == WireRole::Guest { vec![] } else { self.excluded_for(request) };
+        context.ip_context.get_or_insert_default().excluded_prefixes = self.request.excluded_prefixes(&[]);
+        let is_guest = vwire.role() == WireRole::Guest;
+        let excluded = if is_guest { vec![] } else { self.request.excluded_prefixes(self.facts.excluded) };
         let plan = plan::client(context, &excluded);
-        self.table.devices.configure(end, state, plan, &request.namespace).await
+        self.enter(State::Configuring(purpose), Output::Configure(state.into(), plan.into()));
     }
 
-    fn excluded_for(&self, request: &Request) -> Vec<String> {
-        request.excluded_prefixes().into_iter().chain(self.excluded.iter().map(ToString::to_string)).collect()
+    /// Gives up an end that the node has opened.
+    fn abandon(&mut self, purpose: Purpose, error: Status, now: Instant) {
+        let is_known = matches!(purpose, Purpose::Refresh);
+        self.outputs.push_back(if is_known { Output::CloseKnown } else { Output::Release });
+        self.recover(purpose, error, now);
+    }
+
+    fn recover(&mut self, purpose: Purpose, error: Status, now: Instant) {
+        match purpose {
+            Purpose::Refresh => self.start_new_end(),
+            Purpose::Guest => self.finish(Outcome::Refused(error)),
+            Purpose::Candidate(mut search, offer) => {
+                search.record_failure(offer, error);
+                self.try_next(search, now);
+            }
+        }
+    }
+
+    fn finish(&mut self, outcome: Outcome) {
+        self.enter(State::Done, Output::Finish(outcome));
+    }
+
+    fn enter(&mut self, state: State, output: Output) {
+        self.state = state;
+        self.outputs.push_back(output);
+    }
+
+    /// The number of a vwire has 31 bits.
+    fn next_id_and_number(&mut self) -> (String, u32) {
+        let seed = &mut self.facts.seed;
+        let next = digest(&SHA256, seed);
+        seed.copy_from_slice(next.as_ref());
+        let [id @ .., a, b, c, d] = *seed;
+        (id[..16].iter().map(|byte| format!("{byte:02x}")).collect(), u32::from_be_bytes([a, b, c, d]) >> 1)
     }
 }
 
-/// The addresses, routes and name servers that the node has assigned to a guest.
-fn guest_context(guest: api::Wire) -> ConnectionContext {
-    let addresses = guest.addresses.iter().flat_map(|text| plan::prefix(text));
-    let route = |prefix| Route { prefix, next_hop: String::new() };
-    let ip = IpContext {
-        src_ip_addrs: addresses.map(|address| address.to_string()).collect(),
-        src_routes: guest.routes.into_iter().map(route).collect(),
-        ..IpContext::default()
-    };
-    let dns = DnsConfig { dns_server_ips: guest.dns, search_domains: vec![guest.domain] };
-    ConnectionContext {
-        ip_context: Some(ip),
-        dns_context: Some(DnsContext { configs: vec![dns] }),
-        mtu: guest.mtu,
-        ..Default::default()
-    }
-}
+#[cfg(test)]
+mod tests;

@@ -14,8 +14,8 @@ use sdk::Node;
 use tokio::time::sleep;
 use tonic::{Code, Result, Status};
 
-use crate::end::End;
-use crate::limits::{CONNECTION_MAX, HOST_ROUTE_LENGTH_MIN, NAME_ATTEMPTS, RENEW_BATCH, RETRY};
+use crate::end::{End, Owner};
+use crate::limits::{CONNECTION_MAX, NAME_ATTEMPTS, RENEW_BATCH, RETRY};
 use crate::message::EndState;
 
 pub(crate) const KERNEL: &str = "KERNEL";
@@ -126,18 +126,19 @@ impl Devices {
     }
 
     /// Removes the routing rules of a closed end. If that fails, the rules only lead to empty tables.
-    pub(crate) async fn remove_rules(&self, end: &End, namespace: Namespace) {
+    pub(crate) async fn remove_rules(&self, end: &End, caller: Owner, namespace: Namespace) {
         let ip = end.connection().context.and_then(|context| context.ip_context);
         if ip.is_some_and(|ip| !ip.policies.is_empty())
             && let Ok(namespace) = namespace
         {
-            let _harmless = nsm_helper::remove_rules(&self.helper, namespace.as_fd()).await;
+            let _harmless =
+                nsm_helper::remove_rules(&self.helper, namespace.as_fd(), caller.acting_uid()).await;
         }
     }
 
     async fn create(&self, end: &End, plan: &Plan, namespace: &Namespace) -> Result<OwnedFd> {
         let namespace = namespace.as_ref().map_err(Clone::clone)?.as_fd();
-        if plan.routes.iter().any(|route| route.prefix.prefix_len() < HOST_ROUTE_LENGTH_MIN)
+        if crate::plan::would_capture_node(plan)
             && inode::url(namespace)? == inode::url(std::fs::File::open("/proc/self/ns/net")?)?
         {
             return Err(Status::failed_precondition(
@@ -179,7 +180,7 @@ fn complete_plan(end: &End, state: &mut EndState, plan: Plan) -> Plan {
     }
     let mut plan = Plan {
         name: name.clone(),
-        uid: if state.owner.is_operator { 0 } else { state.owner.uid },
+        uid: state.owner.acting_uid(),
         is_ethernet: end.vwire.is_ethernet,
         bridge: parameters.get("bridge").cloned(),
         ..plan

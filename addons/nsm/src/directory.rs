@@ -90,6 +90,13 @@ impl Directory {
         self.defined_here.get(name).or(latest).cloned().unwrap_or_default()
     }
 
+    /// The version with which a definition becomes the latest one. Repeating the latest one changes no record.
+    pub(crate) fn version_for(&self, service: &NetworkService) -> u64 {
+        let (version, latest) = self.services.get(&service.name).cloned().unwrap_or_default();
+        let is_new = NetworkService { path_ids: vec![], ..latest } != *service;
+        version.saturating_add(is_new.into())
+    }
+
     /// Whether vwires to a node's endpoints carry Ethernet frames. That node's own registration has priority.
     pub(crate) fn is_ethernet(&self, service: &str, node: &str) -> bool {
         let own = self.is_ethernet.get(&(service.into(), node.into())).copied();
@@ -108,5 +115,19 @@ impl Directory {
             self.offers.entry(service.clone()).or_default().push(offer.clone());
             self.endpoints.insert((offer.endpoint.name.clone(), offer.node.clone()), offer.clone());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_changed_definition_gets_a_higher_version() {
+        let service = NetworkService { name: "db".into(), ..Default::default() };
+        let mut directory = Directory::default();
+        directory.add_service("a", 3, NetworkService { path_ids: vec!["a/uid/0".into()], ..service.clone() });
+        assert_eq!(directory.version_for(&service), 3);
+        assert_eq!(directory.version_for(&NetworkService { payload: ETHERNET.into(), ..service }), 4);
     }
 }

@@ -4,8 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use api::{OpenWireRequest, WireRole};
+use nsm_protocol::Peer;
 use nsm_protocol::connection::Connection;
-use nsm_protocol::{Peer, path};
 use prost::Message;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, geteuid, pidfd_open};
@@ -167,9 +167,9 @@ impl End {
 }
 
 /// A request for a new end, still without a peer.
-pub(crate) fn new_vwire(role: WireRole, service: &str) -> OpenWireRequest {
+pub(crate) fn new_vwire(id: String, role: WireRole, service: &str) -> OpenWireRequest {
     OpenWireRequest {
-        id: path::new_id(),
+        id,
         role: role.into(),
         service: service.into(),
         lease_s: LEASE.as_secs() as u32,
@@ -190,7 +190,7 @@ pub(crate) struct Owner {
     pub(crate) uid: u32,
     /// Absent if the process is outside our PID namespace.
     #[prost(int32, optional, tag = "2")]
-    pid: Option<i32>,
+    pub(crate) pid: Option<i32>,
     #[prost(bool, tag = "3")]
     pub(crate) is_operator: bool,
 }
@@ -208,6 +208,16 @@ impl Owner {
         let Some(named) = request.metadata().get_bin(HEADER) else { return Ok((&peer).into()) };
         let named = named.to_bytes().ok().and_then(|bytes| Self::decode(bytes).ok());
         named.filter(|_| [0, geteuid().as_raw()].contains(&peer.uid)).ok_or_else(nsm_protocol::denied)
+    }
+
+    /// Whether this process may close an end that belongs to `owner`.
+    pub(crate) fn may_close(self, owner: Self) -> bool {
+        self.is_operator || self.uid == owner.uid
+    }
+
+    /// The user who must own a namespace before the helper changes it for this process. Root owns all.
+    pub(crate) fn acting_uid(self) -> u32 {
+        if self.is_operator { 0 } else { self.uid }
     }
 
     /// A request to another manager for this process.

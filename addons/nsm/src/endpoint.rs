@@ -104,7 +104,7 @@ impl Endpoints {
             peer_id: node.into(),
             number: open.number,
             is_ethernet: wanted.payload == ETHERNET,
-            ..new_vwire(WireRole::Endpoint, &wanted.network_service)
+            ..new_vwire(path::new_id(), WireRole::Endpoint, &wanted.network_service)
         };
         let connection = Connection { id: vwire.id.clone(), mechanism: None, path: None, state: 0, ..wanted };
         let mut state =
@@ -116,8 +116,11 @@ impl Endpoints {
         context.mtu = plan::mtu(opened.mtu, context.mtu);
         describe_endpoint_end(&mut state.connection, &opened.peer, open.uid);
         Annotation::Addresses.set(&mut state.connection, &addresses);
-        let setup = self.request_and_configure(&end, server, state).await;
-        self.table.release_on_error(end, setup).await
+        if let Err(error) = self.request_and_configure(&end, server, state).await {
+            self.table.release(&end).await;
+            return Err(error);
+        }
+        Ok(end)
     }
 
     async fn refresh(&self, known: Option<Rc<End>>, open: Open, server: &Server) -> Result<Rc<End>> {

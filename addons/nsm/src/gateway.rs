@@ -15,9 +15,10 @@ use tokio::time::timeout;
 use tonic::{Result, Status};
 
 use crate::PROGRAM;
-use crate::client::Request;
+use crate::device::Namespace;
 use crate::end::{End, GATEWAY, client_id, new_vwire};
 use crate::limits::LEASE;
+use crate::request::Request;
 use crate::table::Table;
 
 pub(crate) struct Gateway {
@@ -26,18 +27,19 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    pub(crate) fn is_in_other_network(&self, service: &str) -> bool {
-        service.split_once('@').is_some_and(|(_, network)| network != self.options.network)
-    }
-
     /// Creates a vwire, or refreshes the `known` one, and commits its end. The caller holds the lock of the end.
-    pub(crate) async fn request(&self, request: &Request, known: Option<Rc<End>>) -> Result<Connection> {
-        let vwire = new_vwire(GATEWAY, &request.connection.network_service);
+    pub(crate) async fn request(
+        &self,
+        request: &Request,
+        namespace: &Namespace,
+        known: Option<Rc<End>>,
+    ) -> Result<Connection> {
+        let vwire = new_vwire(path::new_id(), GATEWAY, &request.connection.network_service);
         let end =
             known.map_or_else(|| self.table.create(vwire.clone(), request.initial_state(&vwire.id)), Ok)?;
         let mut state = request.initial_state(&end.vwire.id);
         let (other, connection) = self.dial_and_translate(&state.connection).await?;
-        if let Ok(namespace) = &request.namespace {
+        if let Ok(namespace) = namespace {
             inode::send(&other.peer.descriptors, namespace)?;
         }
         let segment = PathSegment { id: connection.id.clone(), ..PathSegment::default() };

@@ -2,6 +2,7 @@
 //!
 //! Each call runs in a task of its own, so a caller that gives up never leaves half a vwire.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ use tokio::time::sleep;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Result, Status};
 
-use crate::client::Clients;
+use crate::clients::Clients;
 use crate::directory::{ENDPOINTS, SERVICES};
 use crate::end::Owner;
 use crate::limits::{CALL_MAX, CALLS_MAX, REFUSAL_DELAY, USER_CALLS_MAX};
@@ -38,6 +39,7 @@ use crate::{SEGMENT, device};
 pub(crate) struct Handlers {
     pub(crate) clients: Clients,
     pub(crate) registry: Rc<Registry>,
+    pub(crate) failed_requests: Cell<u64>,
 }
 
 type Job = Box<dyn FnOnce(Rc<Handlers>, sdk::Permit) + Send>;
@@ -117,7 +119,11 @@ impl Api {
 impl network_service_server::NetworkService for Api {
     async fn request(&self, request: Request<NetworkServiceRequest>) -> Result<Response<Connection>> {
         let delay = sleep(REFUSAL_DELAY);
-        let result = self.unary(request, request_vwire).await;
+        let counted = |handlers: Rc<Handlers>, caller, request| async move {
+            let result = request_vwire(handlers.clone(), caller, request).await;
+            result.inspect_err(|_| handlers.failed_requests.update(|count| count + 1))
+        };
+        let result = self.unary(request, counted).await;
         if let Err(error) = &result {
             tracing::debug!("refused a request: {}", error.message());
             delay.await;
@@ -144,8 +150,8 @@ async fn request_vwire(
     path::enter(SEGMENT, &caller, &metadata, &mut connection)?;
     let (mechanism, namespace) = received?;
     connection.mechanism = Some(mechanism);
-    let mut connection =
-        handlers.clients.request(&crate::client::Request { owner, connection, namespace }).await?;
+    let request = crate::request::Request { owner, connection };
+    let mut connection = handlers.clients.request(&request, &namespace).await?;
     path::leave(&mut connection);
     Ok(connection)
 }

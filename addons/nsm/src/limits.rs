@@ -9,6 +9,9 @@ pub(crate) const LINK_PORT: u16 = 7884;
 pub(crate) const RETRY: Duration = Duration::from_millis(250);
 /// An end closes this long after its manager or the other machine has gone silent. Restarts and roaming take less.
 pub(crate) const LEASE: Duration = Duration::from_secs(30);
+/// A client's end stays this long after its process has exited without `Close`. Kubernetes waits 10 s and then 20 s
+/// before it restarts a container.
+pub(crate) const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval of renewals, so that several may be lost within a lease.
 pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval of the search for expired ends. Tokens count whole seconds.

@@ -1,4 +1,4 @@
-//! Creates the parts of the manager, connects them and runs them. The picture in `main.rs` shows their order.
+//! Creates the parts of the manager, connects them and runs them. The picture in `lib.rs` shows their order.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use tokio::task::spawn_local;
 use tokio::time::Instant;
 
 use crate::PROGRAM;
-use crate::client::Clients;
+use crate::clients::Clients;
 use crate::device::Devices;
 use crate::directory::Directory;
 use crate::end::{End, GATEWAY};
@@ -27,6 +27,8 @@ use crate::link::Links;
 use crate::message::Call;
 use crate::policy::Policy;
 use crate::registry::Registry;
+use crate::search::RoundRobin;
+use crate::report::report;
 use crate::table::{Output, Table};
 
 /// No part refers to this struct. Each receives only the parts that it uses.
@@ -55,13 +57,15 @@ pub(crate) async fn run(options: Options, excluded: Vec<IpNet>) -> Result<()> {
     let records = node.records(&format!("{PROGRAM}/")).await?;
     let peers = Peers::new(node.clone(), PROGRAM).await?;
     let (output_sender, outputs) = mpsc::unbounded_channel();
-    let manager = Rc::new(Manager::new(node.clone(), peers, options, excluded, output_sender));
+    let manager = Rc::new(Manager::new(node.clone(), peers, options.clone(), excluded, output_sender));
     spawn_local(manager.clone().handle_outputs(outputs));
     manager.read_directory(&records).await;
     lease::restore(&manager.table).await?;
     let links = manager.links.clone();
     spawn_local(sdk::listen_on_mesh(node.clone(), LINK_PORT, async move |socket| links.accept(socket).await));
     tracing::info!("the manager is ready");
+    let own = manager.clone();
+    let report = move || report(&own.table, &own.directory.borrow(), &own.handlers);
     tokio::select! {
         failure = node.replaced() => failure,
         failure = manager.follow_network(policy_changes, records) => failure,
@@ -70,6 +74,7 @@ pub(crate) async fn run(options: Options, excluded: Vec<IpNet>) -> Result<()> {
         never = lease::close_expired(&manager.table) => never,
         never = manager.handlers.registry.run() => never,
         never = grpc::serve(manager.handlers.clone(), &socket, authority.clone()) => never,
+        never = sdk::report::serve(&options, PROGRAM, report) => never,
         never = nsm_protocol::serve_workloads(&workloads.listener, authority) => never,
     }
 }
@@ -110,9 +115,9 @@ impl Manager {
             table: table.clone(),
             links: links.clone(),
             gateway: Gateway { options, table: table.clone() },
-            positions: RefCell::default(),
+            turns: RefCell::new(RoundRobin::new(u16::from_ne_bytes(sdk::random()))),
         };
-        let handlers = Rc::new(Handlers { clients, registry });
+        let handlers = Rc::new(Handlers { clients, registry, failed_requests: 0.into() });
         Self { node_id: node.id, directory, policy, table, endpoints, links, peer_leases, handlers }
     }
 

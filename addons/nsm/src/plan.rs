@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use nsm_helper::{Plan, Route, Rule};
 use nsm_protocol::connectioncontext::{self as context, ConnectionContext, IpContext, PolicyRoute};
 
-use crate::limits::MTU_MIN;
+use crate::limits::{HOST_ROUTE_LENGTH_MIN, MTU_MIN};
 
 /// The context for a request to an endpoint: its previous answer, and the parts that a client may choose. Stock endpoints
 /// return addresses and routes of the request unchecked, so those are not among them.
@@ -76,6 +76,13 @@ pub(crate) fn endpoint(context: &ConnectionContext) -> Result<Plan> {
     let ip = context.ip_context.clone().unwrap_or_default();
     let mac = context.ethernet_context.as_ref().map(|ethernet| ethernet.dst_mac.as_str());
     device(context, addresses(&ip.dst_ip_addrs)?, &addresses(&ip.src_ip_addrs)?, &ip.dst_routes, mac)
+}
+
+/// Whether the device would capture the node's own packets if it were in the node's namespace. The kernel adds a route
+/// to the subnet of each address.
+pub(crate) fn would_capture_node(plan: &Plan) -> bool {
+    let routes = plan.routes.iter().map(|route| &route.prefix);
+    routes.chain(&plan.addresses).any(|prefix| prefix.prefix_len() < HOST_ROUTE_LENGTH_MIN)
 }
 
 fn device(
@@ -193,6 +200,14 @@ mod tests {
         assert_eq!(show(&far.routes), ["10.0.0.1/32 None", "172.16.0.0/12 Some(10.0.0.1)"]);
         assert_eq!((near.mac.unwrap()[5], far.mac.unwrap()[5], near.neighbours[0].1[5]), (1, 2, 9));
         assert_eq!([0, 1, 1280, 9000].map(|requested| mtu(1400, requested)), [1400, 1280, 1280, 1400]);
+    }
+
+    #[test]
+    fn the_subnet_of_an_address_counts_as_a_route() {
+        let mut plan = client(&example(), &[]).unwrap();
+        assert!(!would_capture_node(&plan));
+        plan.addresses.push(prefix("10.0.0.1/1").unwrap());
+        assert!(would_capture_node(&plan));
     }
 
     #[test]

@@ -78,10 +78,7 @@ impl Registry {
             Registration { uid: caller.uid, service: Some(service.clone()), ..Default::default() };
         if !service.matches.is_empty() {
             self.authorize_write(caller, &record)?;
-            let (version, current) =
-                self.directory.borrow().services.get(&service.name).cloned().unwrap_or_default();
-            let is_new = NetworkService { path_ids: vec![], ..current } != service;
-            registration.version = version.saturating_add(is_new.into());
+            registration.version = self.directory.borrow().version_for(&service);
             self.write(&record, Some(&registration)).await?;
             self.leases.borrow_mut().remove(&record);
             return Ok(service);

@@ -3,7 +3,7 @@
 //! A request takes the [`Table::lock`] of its key, creates an end, sets it up, and commits it. The table never calls
 //! towards the other end itself: it emits an [`Output`] for that.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -12,13 +12,13 @@ use nsm_protocol::connection::{Connection, ConnectionEventType, State};
 use sdk::Quota;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_local;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::{Result, Status};
 
 use crate::annotation::Annotation;
 use crate::device::Devices;
 use crate::end::{CloseReason, End, Key};
-use crate::limits::{CLOSE_TIMEOUT, USER_VWIRES_MAX, VWIRES_MAX};
+use crate::limits::{CLOSE_TIMEOUT, RESTART_TIMEOUT, USER_VWIRES_MAX, VWIRES_MAX};
 use crate::message::EndState;
 use crate::monitor::{Monitors, Notices};
 
@@ -34,6 +34,8 @@ pub(crate) struct Table {
     pub(crate) devices: Devices,
     pub(crate) monitors: Monitors,
     pub(crate) notices: Notices,
+    /// The number of ends that have been entered since the start.
+    pub(crate) opened: Cell<u64>,
     /// The receiver never waits for anything else, and the quotas of ends and calls limit a burst.
     outputs: mpsc::UnboundedSender<Output>,
     /// Each end under each of its keys.
@@ -63,6 +65,7 @@ impl Table {
             devices,
             monitors: Monitors::default(),
             notices: Notices::default(),
+            opened: Cell::new(0),
             outputs,
             index: RefCell::default(),
             locks: RefCell::default(),
@@ -124,18 +127,12 @@ impl Table {
         Ok(Rc::new(End::new(vwire, state, permit)))
     }
 
-    /// Returns a new end if its `setup` has succeeded, and releases it otherwise.
-    pub(crate) async fn release_on_error(&self, end: Rc<End>, setup: Result<()>) -> Result<Rc<End>> {
-        if setup.is_err() {
-            self.release(&end).await;
-        }
-        setup.map(|()| end)
-    }
-
-    /// Enters a new or refreshed end, and watches its owner.
+    /// Enters a new or refreshed end, and watches its owner. A client's end outlives its owner for a while, so that a
+    /// restarted client can refresh it.
     pub(crate) fn commit(self: &Rc<Self>, end: &Rc<End>) {
         if !self.contains(end) {
             tracing::info!(id = end.vwire.id, service = end.vwire.service, "a wire is up");
+            self.opened.update(|count| count + 1);
             self.index.borrow_mut().extend(end.keys().map(|key| (key, end.clone())));
         }
         end.mark_refreshed();
@@ -144,7 +141,16 @@ impl Table {
         let owner = end.owner();
         end.spawn_watcher(async move {
             owner.exited().await;
-            table.spawn_close(watched, CloseReason::OwnerExited);
+            if watched.role() != WireRole::Endpoint {
+                sleep(RESTART_TIMEOUT).await;
+            }
+            spawn_local(async move {
+                let _lock = table.lock(&watched.key).await;
+                // The request of a restarted program may have held the lock.
+                if watched.owner() == owner {
+                    table.close_locked(&watched, CloseReason::OwnerExited).await;
+                }
+            });
         });
         if end.role() == WireRole::Client {
             let _stopping = self.outputs.send(Output::Renew(end.vwire.peer_id.clone()));
@@ -207,7 +213,7 @@ impl Table {
     }
 
     /// Frees the device of an end and everything towards the endpoint. After a failure, leases free the rest.
-    async fn release(&self, end: &Rc<End>) {
+    pub(crate) async fn release(&self, end: &Rc<End>) {
         let (done, closed_onward) = oneshot::channel();
         let _stopping = self.outputs.send(Output::CloseOnward { end: end.clone(), done });
         let _expires = self.devices.close(end).await;

@@ -81,8 +81,16 @@ fn both_ends_vanish_with_the_other_machine_and_return_with_it() {
         (a.json(&["nsm", "status"])["endpoints"][0]["node"] == "b").then_some(())
     });
     let _wire = agent(&a, &client, "connect db");
+    // The wire of a killed client takes as long to end, so the same wait tests it. A restarted client's wire stays.
+    let third = a.container("t");
+    let mut restarted = agent(&a, &third, "connect mesh");
+    let device = || third.run(&["ip", "-oneline", "-4", "address"]).ok();
+    let before = device();
+    restarted.restart();
+    agent(&a, &client, "connect mesh").kill();
     b.unplug();
     await_no_wires([&client, &server]);
+    assert_eq!(device(), before);
     b.plug();
     let ping = || client.run(&["ping", "-c1", "-W0.2", "10.9.0.1"]).code.filter(|code| *code == 0);
     wait_until("the wire is back", 2 * DEADLINE, ping);

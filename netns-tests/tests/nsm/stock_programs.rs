@@ -160,6 +160,24 @@ fn stock_programs_connect_refresh_close_and_expire() {
 }
 
 #[test]
+fn a_restarted_client_keeps_its_wire() {
+    behind_nats(|a, b| {
+        let endpoint = b.endpoint(&[]);
+        let mut client = a.client(&[PATIENT]);
+        await_wires("the request", &a, &b, 1);
+        let interfaces = [a.interfaces(), b.interfaces()];
+        client.stop(Signal::KILL);
+        a.await_ping(ENDPOINT);
+        client = a.client(&[PATIENT]);
+        client.await_log("successfully connected", 1);
+        assert_eq!([a.interfaces(), b.interfaces()], interfaces);
+        assert_eq!([endpoint.count("allocated"), endpoint.count("released")], [1, 0]);
+        client.stop(Signal::TERM);
+        await_wires("Close", &a, &b, 0);
+    });
+}
+
+#[test]
 fn stock_programs_recover_from_the_death_of_each_process_and_nothing_remains() {
     behind_nats(|a, b| {
         let idle = [a.descriptors(), b.descriptors()];
@@ -167,8 +185,8 @@ fn stock_programs_recover_from_the_death_of_each_process_and_nothing_remains() {
         let mut client = a.client(&[]);
         await_wires("the request", &a, &b, 1);
         client.stop(Signal::KILL);
-        await_wires("the client's death", &a, &b, 0);
         client = a.client(&[]);
+        client.await_log("successfully", 1);
         await_wires("the client's restart", &a, &b, 1);
         endpoint.stop(Signal::KILL);
         await_wires("the endpoint's death", &a, &b, 0);
@@ -189,8 +207,8 @@ fn stock_programs_recover_from_the_death_of_each_process_and_nothing_remains() {
             await_wires(&format!("the restart of the {name}'s daemon"), &sides[0], &sides[1], 1);
         }
 
-        client.stop(Signal::KILL);
-        await_wires("the client's death", &sides[0], &sides[1], 0);
+        client.stop(Signal::TERM);
+        await_wires("the client's end", &sides[0], &sides[1], 0);
         endpoint.await_log("released", endpoint.count("allocated"));
         let is_idle = || (sides.each_ref().map(Side::descriptors) == idle).then_some(());
         wait_until("no device or namespace is held", DEADLINE, is_idle);

@@ -1,0 +1,30 @@
+//! The manager's part of `hopmesh status`, `hopmesh doctor` and the node's metrics.
+
+use api::WireRole;
+use sdk::report::Kind::{Counter, Gauge};
+use sdk::report::{Report, count};
+
+use crate::directory::Directory;
+use crate::grpc::Handlers;
+use crate::table::Table;
+
+pub(crate) fn report(table: &Table, directory: &Directory, handlers: &Handlers) -> Report {
+    let ends = table.all();
+    let endpoint_ends = ends.iter().filter(|end| end.role() == WireRole::Endpoint).count();
+    let services = directory.offers.len();
+    let summary = format!("{}, {} on offer", count(ends.len(), "wire end"), count(services, "service"));
+    let mut report = Report { summary, ..Report::default() };
+    if !table.devices.helper.exists() {
+        let problem = "the helper that creates the devices of wires is not running: run `sudo systemctl start \
+            hopmesh-wire-helper.socket`, or `sudo hopmesh-wire-helper` with the manager's --state-dir";
+        report.problems.push(problem.to_owned());
+    }
+    report.add(Gauge, "client_ends", "Ends of wires that local clients hold.", ends.len() - endpoint_ends);
+    report.add(Gauge, "endpoint_ends", "Ends of wires that local endpoints serve.", endpoint_ends);
+    report.add(Gauge, "services", "Network services that have an endpoint.", services);
+    report.add(Gauge, "endpoints", "Endpoints in the network.", directory.endpoints.len());
+    report.add(Counter, "ends_opened_total", "Ends that were opened or restored.", table.opened.get());
+    let help = "Requests of local clients for a wire or its refresh that have failed.";
+    report.add(Counter, "requests_failed_total", help, handlers.failed_requests.get());
+    report
+}
