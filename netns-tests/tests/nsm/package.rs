@@ -1,14 +1,17 @@
-//! The package `hopmesh-nsm` on a machine that boots, with the unit from addons/nsm/README.md.
+//! The package `hopmesh-nsm` on a machine that boots, with the unit from addons/nsm/README.md and permanent wires.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
 use netns_tests::package::{build, install, only_the_user_is_left, snapshot};
-use netns_tests::{Booted, DEADLINE, Lab, Nsm, wait_until};
+use netns_tests::{Booted, DEADLINE, Lab, Nsm, as_nobody, wait_until};
+use serde_json::Value;
 
 const PAGE: &str = include_str!("../../../addons/nsm/README.md");
 /// Sends back everything that it receives from the endpoint.
 const ECHO: &str = "systemd-run --collect --unit echo -p NetworkNamespacePath=/run/netns/app bash -c 'exec cat <>/dev/tcp/172.20.0.1/7 >&0'";
+/// A label with the characters that have a meaning in a unit.
+const LABEL: &str = r#"%H $HOME " ; \"#;
 
 #[test]
 fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
@@ -30,7 +33,7 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     ];
     let _offer = server.launch(&[], &offer, None);
 
-    let ada = Booted::start(&net);
+    let mut ada = Booted::start(&net);
     for package in ["hopmesh", "hopmesh-nsm"] {
         ada.put(&build(package), &format!("root/{package}.deb"));
     }
@@ -50,9 +53,7 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     ada.shell(ECHO);
     let (mut stream, _) = wait_until("the client connects", DEADLINE, || listener.accept().ok());
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
-    let device =
-        || ada.run(&["ip", "netns", "exec", "app", "ip", "-oneline", "address", "show", "db"]).stdout;
-    let first = device();
+    let first = device(&ada);
     for (round, unit) in
         (1..).zip(["hopmesh@home", "hopmesh-nsm@home", "hopmesh-wire-helper", "hopmesh@home"])
     {
@@ -63,16 +64,21 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
         wait_until("the manager lists the wire", DEADLINE, || {
             ada.run(&["hopmesh", "wire", "list"]).stdout.find("172.20.0.2")
         });
-        assert_eq!(device(), first, "{unit}");
+        assert_eq!(device(&ada), first, "{unit}");
     }
 
     ada.shell("systemctl stop echo db-wire");
-    wait_until("systemd has dropped the device", DEADLINE, || device().is_empty().then_some(()));
+    wait_until("systemd has dropped the device", DEADLINE, || device(&ada).is_empty().then_some(()));
     ada.shell("systemctl start db-wire && systemctl stop hopmesh@home");
-    wait_until("a stopped node keeps no device", DEADLINE, || device().is_empty().then_some(()));
+    wait_until("a stopped node keeps no device", DEADLINE, || device(&ada).is_empty().then_some(()));
     ada.shell(
         "systemctl stop db-wire && rm /run/systemd/system/db-wire.service && systemctl start hopmesh@home",
     );
+
+    make_permanent(&ada);
+    let addresses = list(&ada)["wires"][0]["addresses"].clone();
+    ada.reboot();
+    check_permanent(&ada, &addresses);
 
     // These agents run outside any unit. The exit's agent has an interface and rules on the host, and enables
     // forwarding there.
@@ -84,7 +90,80 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     }
     ada.shell("apt-get purge --yes hopmesh-nsm");
     // If the manager is too busy to close the wire in time, its lease ends it.
-    wait_until("the wire has ended", 2 * DEADLINE, || device().is_empty().then_some(()));
+    wait_until("the wire has ended", 2 * DEADLINE, || device(&ada).is_empty().then_some(()));
     ada.shell("systemctl stop hopmesh@home");
     only_the_user_is_left(&ada, &before, "hopmesh-nsm");
+}
+
+/// The index and addresses of the interface `db` in the namespace `app`.
+fn device(ada: &Booted) -> String {
+    ada.run(&["ip", "netns", "exec", "app", "ip", "-oneline", "address", "show", "db"]).stdout
+}
+
+/// Empty while the manager does not run.
+fn list(ada: &Booted) -> Value {
+    ada.run(&["hopmesh", "wire", "list", "--json"]).stdout.parse().unwrap_or_default()
+}
+
+/// The state of each permanent wire and offer.
+fn states(ada: &Booted) -> Vec<Value> {
+    list(ada)["permanent"].as_array().into_iter().flatten().map(|one| one["state"].clone()).collect()
+}
+
+fn refusal(ada: &Booted, line: &str) -> String {
+    let done = ada.run(&["sh", "-c", line]);
+    assert_eq!(done.code, Some(1), "{line}: {}{}", done.stdout, done.stderr);
+    done.stderr
+}
+
+/// Adds a permanent wire and a permanent offer.
+fn make_permanent(ada: &Booted) {
+    let connect = "hopmesh wire connect db --netns app --interface db --permanent";
+    let output = wait_until(connect, DEADLINE, || {
+        Some(ada.run(&["sh", "-c", connect]).stdout).filter(|output| !output.is_empty())
+    });
+    assert!(output.contains("Connected to db") && output.contains("after a reboot"), "{output}");
+    ada.shell(&format!(
+        "ip netns add site && hopmesh wire offer web --netns site --label 'k={LABEL}' --permanent"
+    ));
+
+    let nobody = as_nobody().join(" ");
+    let id = list(ada)["wires"][0]["id"].as_str().expect("the wire has an ID").to_owned();
+    for (line, reason) in [
+        (connect, "already permanent"),
+        ("hopmesh wire connect missing --netns app --permanent", "no endpoint offers"),
+        ("hopmesh wire connect db --netns typo --permanent", "cannot find the network namespace"),
+        ("ip netns exec site hopmesh wire offer db --permanent", "name this namespace"),
+        (&format!("{nobody} {connect}"), "use sudo"),
+        (&format!("{nobody} hopmesh wire close {id}"), "close it with sudo"),
+    ] {
+        let error = refusal(ada, line);
+        assert!(error.contains(reason), "{line}: {error}");
+    }
+    assert_eq!(states(ada), ["up", "up"]);
+
+    let before = device(ada);
+    let unit = format!("hopmesh-wire@home-{id}");
+    ada.shell(&format!("systemctl kill --signal KILL {unit}"));
+    wait_until("the agent is ready again", DEADLINE, || {
+        ada.shell(&format!("journalctl --unit {unit}")).matches("Connected to db").nth(1).map(drop)
+    });
+    assert_eq!(device(ada), before, "a restarted agent keeps its wire");
+    // The units of permanent wires start the manager.
+    ada.shell("systemctl disable hopmesh-nsm@home");
+}
+
+/// Checks that both have returned, and closes the wire. The offer remains for the purge.
+fn check_permanent(ada: &Booted, addresses: &Value) {
+    wait_until("both have returned", 2 * DEADLINE, || (states(ada) == ["up", "up"]).then_some(()));
+    assert_eq!(&list(ada)["wires"][0]["addresses"], addresses);
+    ada.shell("ip netns exec app bash -c 'exec <>/dev/tcp/172.20.0.1/7'");
+    assert_eq!(list(ada)["services"][1]["labels"]["k"], LABEL);
+    print!("{}", ada.shell("hopmesh wire list"));
+    ada.shell("hopmesh wire close db");
+    assert_eq!(states(ada), ["up"]);
+    let files =
+        ada.shell("find /etc/systemd /var/lib/hopmesh-wire -name 'hopmesh-wire@*' -o -name '*.addresses'");
+    assert_eq!(files.lines().count(), 2, "only the offer's unit and its link remain: {files}");
+    wait_until("the closed wire has ended", DEADLINE, || device(ada).is_empty().then_some(()));
 }

@@ -5,7 +5,8 @@ use std::net::{IpAddr, UdpSocket};
 use std::process::Command;
 
 use netns_tests::{
-    AddOn, DEADLINE, Internet, Lab, Machine, Nsm, OwnEtc, Underlay, hashed_transfer, receives, wait_until,
+    AddOn, DEADLINE, Internet, Lab, Machine, Nsm, OwnEtc, Underlay, as_nobody, hashed_transfer, hopmesh,
+    receives, wait_until,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -133,7 +134,34 @@ fn wires_are_listed_watched_and_closed_and_end_with_their_namespace() {
     until("the rest ends with the namespace", || links(&server) == 0 && !wires.iter().any(Agent::runs));
     assert!(Agent(wire(&a, "offer host")).text("warning").contains("all addresses"));
     wire(&a, "close db");
-    until("the offer is gone", || !db.runs() && wire(&b, "list") == json!({ "wires": [], "services": [] }));
+    until("the offer is gone", || {
+        !db.runs() && wire(&b, "list") == json!({ "wires": [], "services": [], "permanent": [] })
+    });
+}
+
+#[test]
+fn errors_before_a_request_name_their_remedy() {
+    let a = Lab::new().machine("a");
+    a.up();
+    for line in ["nsm status", "wire list"] {
+        let error = a.hopmesh(&words(line)).stderr;
+        assert!(error.contains("hopmesh-nsm is not running") && !error.contains("os error"), "{error}");
+    }
+    assert!(a.hopmesh(&words("wire offer db --permanent")).stderr.contains("needs systemd"));
+
+    // Root of a user namespace cannot write to /run. Nor may it search the parents of the binary's folder.
+    let folder = hopmesh().with_file_name("").display().to_string();
+    let environment = ["env", "-u", "XDG_RUNTIME_DIR", "-u", "RUNTIME_DIRECTORY", "-C", &folder];
+    let rootless = words("unshare -rn ./hopmesh-wire connect db --foreground");
+    let error = a.run(&[&environment[..], &as_nobody(), &rootless].concat()).stderr;
+    assert!(error.contains("set XDG_RUNTIME_DIR"), "{error}");
+
+    let _manager = Nsm::start(&a);
+    let island = a.container("i");
+    let error = a.hopmesh(&["wire", "offer", "web", "--exit", "--netns", island.namespace()]).stderr;
+    assert!(error.contains("an exit needs a default route"), "{error}");
+    let _hop = offer(&a, &island, "db --pass-through --label app=filter");
+    assert!(refusal(&a, &a.container("c"), "db").contains("the service has no last endpoint"));
 }
 
 #[test]
@@ -145,15 +173,21 @@ fn a_wire_outlives_the_managers_and_heals_with_its_address() {
     let line = format!("wire offer db --foreground --addresses 10.9.0.0/24 --netns {}", server.namespace());
     let mut db = AddOn::start(&a, &[], &words(&line));
     let [first, kept] = ["first", "kept"].map(|name| connect(&b, &client, &format!("db --interface {name}")));
-    drop(first);
-    until("a killed client leaves nothing", || links(&client) + links(&server) == 2);
     let devices = || [&client, &server].map(|inside| inside.run(&words("ip -o -4 address")).ok());
+    let before = devices();
+    drop(first);
+    let first = connect(&b, &client, "db --interface first");
+    assert_eq!(devices(), before, "a restarted agent keeps its wire");
+    drop(first);
+    wire(&b, "close first");
+    until("the wire of a killed agent is closed", || links(&client) + links(&server) == 2);
     let before = devices();
     for nsm in &mut managers {
         nsm.manager.kill();
         client.must_ping(ip("10.9.0.1"));
         nsm.manager.restart();
-        drop(connect(&b, &client, "db"));
+        let probe = connect(&b, &client, "db");
+        wire(&b, &format!("close {}", probe.text("id")));
         until("the devices are the same", || devices() == before);
     }
     db.kill();
@@ -279,6 +313,7 @@ fn a_vl3_network_has_names_and_stable_addresses() {
     fs::write(&file, "before\n").unwrap();
     let first = connect(&a, &db, "lab --label name=db");
     let second = connect(&b, &web, &format!("lab --resolv-conf {}", file.display()));
+    assert!(matches!(first.address(0), IpAddr::V4(v4) if matches!(v4.octets(), [10, 128..=255, ..])));
     let again = format!("lab --label name=again --resolv-conf {}", file.display());
     assert!(refusal(&b, &web, &again).contains("another wire uses"));
     let etc = OwnEtc::new(&web, &fs::read_to_string(&file).unwrap());
@@ -399,7 +434,7 @@ fn the_policy_decides_who_connects_and_offers() {
     let _agents = [offer(&a, &server, "db --addresses 10.9.0.0/24"), connect(&b, &client, "db")];
     client.must_ping(ip("10.9.0.1"));
     let refused = b.hopmesh(&words("wire offer db --foreground")).stderr;
-    assert!(refused.contains("offer:db"), "{refused}");
+    assert!(refused.contains("offer:db") && refused.contains("-uUID"), "{refused}");
     allow("other");
     until("the wire is closed", || links(&client) + links(&server) == 0);
     assert!(refusal(&b, &client, "db").contains("wire:db"));

@@ -39,7 +39,10 @@ pub(super) const ADD_ONS: &[Package] = &[
         programs: &["hopmesh-nsm", "hopmesh-wire", "hopmesh-wire-helper"],
         units: &["hopmesh-wire-helper.socket", "hopmesh-wire-helper.service"],
         depends: &["iproute2", "nftables"],
-        scripts: &[],
+        scripts: &[
+            ("prerm", include_str!("../../../packaging/deb/add-on/nsm.prerm")),
+            ("postrm", include_str!("../../../packaging/deb/add-on/nsm.postrm")),
+        ],
         docs: &["README.md", "nsm.md"],
         description: &[
             "network services over virtual wires in a Hopmesh network",

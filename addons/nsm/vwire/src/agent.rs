@@ -16,16 +16,46 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::limits::{CALL_TIMEOUT, SHORT_POLL};
+use crate::permanent;
 
 /// Set for an agent in the background, which reports to its parent with one line of JSON.
 const DETACHED: &str = "HOPMESH_WIRE_DETACHED";
 
+/// The output of an agent that is ready, or the text of its error.
+pub(crate) type Report = Result<String, String>;
+
+/// The options that decide where an agent runs.
+#[derive(clap::Args)]
+pub(crate) struct Lifetime {
+    /// Do not go into the background
+    #[arg(long)]
+    foreground: bool,
+    /// Return after each reboot and failure, until `hopmesh wire close`; needs root and systemd
+    #[arg(long, conflicts_with = "foreground")]
+    permanent: bool,
+}
+
+impl Lifetime {
+    /// Whether this process must create a unit, which then repeats the command as the agent.
+    pub(crate) fn needs_unit(&self) -> bool {
+        self.permanent && permanent::own_id().is_none()
+    }
+}
+
 /// Runs `agent` in this process, or runs the command again in the background and waits until that is ready.
-pub(crate) async fn run(is_foreground: bool, agent: impl Future<Output = Result<()>>) -> Result<()> {
+pub(crate) async fn run(
+    options: &Options,
+    lifetime: &Lifetime,
+    agent: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    if let Some(id) = permanent::own_id() {
+        let Err(error) = agent.await else { return Ok(()) };
+        return permanent::send_report(options, &id, &Err(crate::error_text(&error))).and(Err(error));
+    }
     if std::env::var_os(DETACHED).is_some() {
         return agent.await.or_else(|error| report(&Err(crate::error_text(&error))));
     }
-    if is_foreground || std::env::var_os("NOTIFY_SOCKET").is_some() {
+    if lifetime.foreground || std::env::var_os("NOTIFY_SOCKET").is_some() {
         return agent.await;
     }
     let mut command = Command::new(std::env::current_exe()?);
@@ -33,12 +63,12 @@ pub(crate) async fn run(is_foreground: bool, agent: impl Future<Output = Result<
     let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let mut line = String::new();
     BufReader::new(child.stdout.context("no pipe")?).read_line(&mut line)?;
-    let result: Result<String, String> =
+    let result: Report =
         serde_json::from_str(&line).ok().context("the agent has ended; use --foreground to see its log")?;
     print_line(result.map_err(|error_text| anyhow!(error_text))?)
 }
 
-fn report(result: &Result<String, String>) -> Result<()> {
+fn report(result: &Report) -> Result<()> {
     print_line(serde_json::to_vec(result)?)
 }
 
@@ -60,18 +90,16 @@ pub(crate) struct Entry {
 }
 
 impl Agent {
+    /// Describes this process.
+    pub(crate) fn new(id: String, service: &str, interface: Option<String>) -> Self {
+        Self { pid: std::process::id().cast_signed(), id, service: service.into(), interface }
+    }
+
     /// Registers this process.
-    pub(crate) fn enter(
-        options: &Options,
-        id: &str,
-        service: &str,
-        interface: Option<String>,
-    ) -> Result<Entry> {
-        let agent =
-            Self { pid: std::process::id().cast_signed(), id: id.into(), service: service.into(), interface };
-        let path = agent.path(options)?;
+    pub(crate) fn enter(&self, options: &Options) -> Result<Entry> {
+        let path = self.path(options)?;
         let replacement = Replacement::begin(&path, PRIVATE)?;
-        serde_json::to_writer(replacement.file(), &agent)?;
+        serde_json::to_writer(replacement.file(), self)?;
         Ok(Entry { path, _lock: replacement.commit()? })
     }
 
@@ -121,6 +149,9 @@ pub(crate) fn ready(options: &Options, text: &str, mut json: Value) -> Result<()
     let output = if options.json { json.to_string() } else { text.into() };
     Notifier::from_environment().ready(text);
     tracing::info!("the agent is ready");
+    if let Some(id) = permanent::own_id() {
+        permanent::send_report(options, &id, &Ok(output.clone()))?;
+    }
     if std::env::var_os(DETACHED).is_none() {
         return print_line(output);
     }

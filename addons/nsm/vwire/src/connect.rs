@@ -1,6 +1,7 @@
 //! `hopmesh wire connect`.
 
 use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -9,11 +10,12 @@ use ipnet::IpNet;
 use nsm_protocol::connection::{Connection, State};
 use sdk::Options;
 
-use crate::agent::{self, Agent};
+use crate::agent::{self, Agent, Entry, Lifetime};
 use crate::client::Client;
 use crate::list::Vwire;
 use crate::manager::{self, Grant};
-use crate::namespace::{Target, Undo};
+use crate::namespace::{Namespace, Target, Undo};
+use crate::permanent;
 
 #[derive(clap::Args)]
 pub(crate) struct Connect {
@@ -33,30 +35,38 @@ pub(crate) struct Connect {
     /// Write the service's DNS servers to this file, and restore it at the end
     #[arg(long, value_name = "FILE")]
     resolv_conf: Option<PathBuf>,
-    /// Do not go into the background
-    #[arg(long)]
-    pub(crate) foreground: bool,
+    #[command(flatten)]
+    pub(crate) lifetime: Lifetime,
 }
 
 impl Connect {
+    pub(crate) async fn make_permanent(&self, options: &Options) -> Result<()> {
+        let is_absolute = self.resolv_conf.as_deref().is_none_or(Path::is_absolute);
+        ensure!(is_absolute, "with --permanent, give --resolv-conf an absolute path");
+        permanent::create(options, self.agent(crate::new_id()), &self.target).await
+    }
+
     pub(crate) async fn run(&self, options: &Options) -> Result<()> {
         let namespace = self.target.find()?;
-        let id = crate::new_id();
-        let interface = self.interface.clone().unwrap_or_else(|| format!("hw-{id}"));
-        let _entry = Agent::enter(options, &id, &self.service, Some(interface.clone()))?;
-        let client =
-            Client::new(options, &namespace, self.connection(id), [("name".into(), interface)].into());
+        let (id, _entry) = self.enter(options, &namespace)?;
+        let interface = self.interface(&id);
+        let client = Client::new(
+            options,
+            &namespace,
+            self.connection(options, id),
+            [("name".into(), interface)].into(),
+        );
         let result = sdk::serve(async {
             client.request(State::Up).await.map_err(|error| Grant::Connect.explain(error, &self.service))?;
             let mut granted = client.granted.subscribe();
             let _undo = self.resolv_conf.as_deref().map(preserve).transpose()?;
-            self.write_resolv_conf(&granted.borrow())?;
+            self.write_files(options, &granted.borrow())?;
             let vwire = Vwire::from(&*granted.borrow());
             agent::ready(options, &vwire.summary(), serde_json::to_value(&vwire)?)?;
             let follow = async {
                 loop {
                     granted.changed().await?;
-                    self.write_resolv_conf(&granted.borrow())?;
+                    self.write_files(options, &granted.borrow())?;
                 }
             };
             tokio::select! {
@@ -70,7 +80,41 @@ impl Connect {
         result
     }
 
-    fn connection(&self, id: String) -> Connection {
+    /// Chooses the ID of the wire, and registers this process with it.
+    ///
+    /// A repeated command chooses the ID of its killed predecessor, and so continues that wire. It skips the IDs of
+    /// running agents.
+    fn enter(&self, options: &Options, namespace: &Namespace) -> Result<(String, Entry)> {
+        let directory = File::open(agent::directory(options)?)?;
+        directory.lock()?;
+        let running = Agent::all(options);
+        let derived = (0..=running.len()).map(|number| self.derive_id(options, namespace, number));
+        let mut free = permanent::own_id().into_iter().chain(derived);
+        let id = free.find(|id| running.iter().all(|agent| agent.id != *id)).unwrap_or_else(crate::new_id);
+        Ok((id.clone(), self.agent(id).enter(options)?))
+    }
+
+    /// The name of an interface decides alone, so that a changed command replaces the wire that occupies the name.
+    fn derive_id(&self, options: &Options, namespace: &Namespace, number: usize) -> String {
+        let mut hasher = DefaultHasher::new();
+        (&options.network, rustix::process::geteuid().as_raw(), namespace.inode, number).hash(&mut hasher);
+        match &self.interface {
+            Some(interface) => interface.hash(&mut hasher),
+            None => (&self.service, &self.label).hash(&mut hasher),
+        }
+        format!("{:08x}", hasher.finish() as u32)
+    }
+
+    fn agent(&self, id: String) -> Agent {
+        let interface = self.interface(&id);
+        Agent::new(id, &self.service, Some(interface))
+    }
+
+    fn interface(&self, id: &str) -> String {
+        self.interface.clone().unwrap_or_else(|| format!("hw-{id}"))
+    }
+
+    fn connection(&self, options: &Options, id: String) -> Connection {
         let name = self.target.name().map(|name| name.to_lowercase().replace(['_', '.'], "-"));
         let name = name.filter(|name| crate::dns::is_label(name)).map(|name| ("name".into(), name));
         let labels = name.into_iter().chain(self.label.clone()).collect();
@@ -78,7 +122,14 @@ impl Connect {
             Connection { id, network_service: self.service.clone(), labels, ..Default::default() };
         let ip = connection.context.get_or_insert_default().ip_context.get_or_insert_default();
         ip.excluded_prefixes = self.exclude.iter().map(IpNet::to_string).collect();
+        ip.src_ip_addrs = permanent::load_addresses(options);
         connection
+    }
+
+    /// Applies the manager's latest reply to the files of the wire.
+    fn write_files(&self, options: &Options, connection: &Connection) -> Result<()> {
+        permanent::store_addresses(options, &manager::ip_context(connection).src_ip_addrs);
+        self.write_resolv_conf(connection)
     }
 
     /// Writes in place, because running programs see the file through a bind mount.

@@ -42,7 +42,7 @@ impl Resolver {
         let (udp, tcp) = router.enter(|| Ok((std::net::UdpSocket::bind(address)?, sdk::bind(address)?)))?;
         udp.set_nonblocking(true)?;
         spawn_local(self.clone().serve_datagrams(Rc::new(UdpSocket::from_std(udp)?)));
-        let quota = Rc::new(Quota::with_total(QUERIES_MAX, ALL_QUERIES_MAX));
+        let quota = Rc::new(quota());
         spawn_local(sdk::accept(tcp, async move |stream: TcpStream| {
             if let Some(_permit) = stream.peer_addr().ok().and_then(|client| quota.acquire(client.ip())) {
                 let _ended = timeout(DNS_CONNECTION_TIMEOUT, self.serve_stream(stream)).await;
@@ -52,8 +52,7 @@ impl Resolver {
     }
 
     async fn serve_datagrams(self, socket: Rc<UdpSocket>) {
-        // A query counts for its client and in total, because one member can have many vwires.
-        let quota = Quota::with_total(QUERIES_MAX, ALL_QUERIES_MAX);
+        let quota = quota();
         let mut buffer = [0; DNS_DATAGRAM_MAX];
         loop {
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
@@ -106,6 +105,11 @@ impl Resolver {
     }
 }
 
+/// A query counts for its client and in total, because one member can have many vwires.
+fn quota() -> Quota<IpAddr> {
+    Quota::with_total(QUERIES_MAX, ALL_QUERIES_MAX)
+}
+
 fn is_private(name: &hickory_proto::rr::Name) -> bool {
     let text = name.to_lowercase().to_ascii();
     [".internal.", ".local.", ".home.arpa."].iter().any(|suffix| text.ends_with(suffix))
@@ -152,4 +156,17 @@ async fn write(stream: &mut TcpStream, message: &[u8]) -> Result<()> {
 
 fn unspecified(family: IpAddr) -> IpAddr {
     if family.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_clients_together_cannot_use_up_the_sockets() {
+        let quota = quota();
+        let clients = (0..2 * ALL_QUERIES_MAX as u32).map(Ipv4Addr::from_bits);
+        let permits: Vec<_> = clients.filter_map(|client| quota.acquire(client.into())).collect();
+        assert_eq!(permits.len(), ALL_QUERIES_MAX);
+    }
 }

@@ -21,6 +21,13 @@ pub(crate) const UNSEEN_VWIRE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Interval at which an exit follows the addresses and default routes of its machine. Each check runs five programs.
 pub(crate) const UPLINK_POLL: Duration = Duration::from_secs(3);
 
+/// Pause before systemd starts a permanent agent again, which may be waiting for its service or its container.
+pub(crate) const RESTART_PAUSE: Duration = Duration::from_secs(3);
+/// Time for the first report of a permanent agent. An offer makes three calls before it.
+pub(crate) const FIRST_START_TIMEOUT: Duration = CALL_TIMEOUT.saturating_mul(4);
+
+/// Bytes of an agent's report. It describes one connection, which the manager limits to 7 KiB.
+pub(crate) const REPORT_MAX: usize = 64 << 10;
 /// Wires of one offer, and address leases that it remembers: more than a node carries.
 pub(crate) const VWIRES_MAX: usize = 8192;
 /// The part of a prefix that the wires of one machine may use, so that the rest remains for others.

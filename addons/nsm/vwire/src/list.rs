@@ -7,12 +7,14 @@ use nsm_protocol::Dialled;
 use nsm_protocol::connection::{Connection, ConnectionEventType, State};
 use nsm_protocol::registry::NetworkService;
 use nsm_protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
+use rustix::process::geteuid;
 use sdk::{Options, Table, print_line, printable};
 use serde::Serialize;
 use serde_json::json;
 
 use crate::agent::Agent;
 use crate::manager::{self, extra};
+use crate::permanent::{self, Permanent};
 
 /// One end of a wire, as the commands print it.
 #[derive(Default, Clone, PartialEq, Serialize)]
@@ -117,16 +119,30 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
             services.insert((service, endpoint.name.clone(), endpoint.path_ids.concat(), labels));
         }
     }
+    let is_up = |id: &String| {
+        vwires.iter().any(|vwire| vwire.id == *id && vwire.state == Status::Up)
+            || services.iter().any(|(_, endpoint, ..)| endpoint == id)
+    };
+    let permanent = permanent_rows(options, is_up);
     if options.json {
+        let permanent = permanent.iter().map(
+            |[id, state, command, unit]| json!({ "id": id, "state": state, "command": command, "unit": unit }),
+        );
         let services = services.iter().map(
             |(name, endpoint, owner, labels)| json!({ "service": name, "endpoint": endpoint, "owner": owner, "labels": labels }),
         );
-        return print_line(json!({ "wires": vwires, "services": services.collect::<Vec<_>>() }).to_string());
+        let all = json!({ "wires": vwires, "services": Vec::from_iter(services), "permanent": Vec::from_iter(permanent) });
+        return print_line(all.to_string());
     }
     let head = ["WIRE", "SERVICE", "ROLE", "STATE", "INTERFACE", "NODE", "ADDRESSES"];
     let wires = Table::with_headings(head).wide_only(&["ROLE", "NODE"]);
     print_table(options, wires, vwires.iter().map(Vwire::row).collect(), "This machine has no wires.")?;
     print_line("")?;
+    if !permanent.is_empty() {
+        let table = Table::with_headings(["PERMANENT", "STATE", "COMMAND", "UNIT"]).wide_only(&["UNIT"]);
+        print_table(options, table, permanent, "")?;
+        print_line("")?;
+    }
     let rows = services.iter().map(|(service, endpoint, owner, labels)| {
         let labels: String = labels.iter().map(|(key, value)| format!("{key}={value} ")).collect();
         [service, endpoint, owner, labels.as_str()].map(printable)
@@ -138,6 +154,16 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
         rows.collect(),
         "The network has no services: add one with `hopmesh wire offer`.",
     )
+}
+
+/// The manager hides root's wires from some users, so only root can know that one is down.
+fn permanent_rows(options: &Options, is_up: impl Fn(&String) -> bool) -> Vec<[String; 4]> {
+    let row = |permanent: &Permanent| {
+        let state = if is_up(&permanent.id) { Status::Up } else { Status::Down };
+        let row = [&permanent.id, state.name(), &permanent.command().join(" "), &permanent.unit()];
+        (state == Status::Up || geteuid().is_root()).then(|| row.map(printable))
+    };
+    permanent::all(options).iter().filter_map(row).collect()
 }
 
 pub(crate) async fn watch(options: &Options) -> Result<()> {
@@ -161,20 +187,27 @@ pub(crate) async fn watch(options: &Options) -> Result<()> {
 
 /// Ends our own agents even if the manager does not run. The manager closes the wires of other programs.
 pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
+    let is_named = |id: &str, service: &str, interface: Option<&str>| {
+        [Some(id), Some(service), interface].contains(&Some(name))
+    };
     let mut agents = Agent::all(options);
-    agents.retain(|agent| {
-        agent.id == name || agent.service == name || agent.interface.as_deref() == Some(name)
-    });
+    agents.retain(|agent| is_named(&agent.id, &agent.service, agent.interface.as_deref()));
+    let mut permanent = permanent::all(options);
+    permanent.retain(|one| is_named(&one.id, &one.service, one.interface.as_deref()));
     let manager = match manager::dial(options).await {
-        Err(error) if agents.is_empty() => return Err(error),
+        Err(error) if agents.is_empty() && permanent.is_empty() => return Err(error),
         manager => manager.ok(),
     };
     let all = if let Some(manager) = &manager { connections(manager).await? } else { vec![] };
     let mut vwires: Vec<_> =
         all.into_iter().map(|connection| (Vwire::from(&connection), connection)).collect();
-    vwires.retain(|(vwire, _)| [&*vwire.id, &vwire.service, &vwire.interface].contains(&name));
+    vwires.retain(|(vwire, _)| is_named(&vwire.id, &vwire.service, Some(&vwire.interface)));
+    // Root's permanent wires to a service do not keep other users from closing their own.
+    let is_meant = |id: &String| id == name || vwires.iter().any(|(vwire, _)| vwire.id == *id);
+    permanent.retain(|one| geteuid().is_root() || is_meant(&one.id));
     let mut named: BTreeMap<_, _> = agents.iter().map(|agent| (&agent.id, &agent.service)).collect();
     named.extend(vwires.iter().map(|(vwire, _)| (&vwire.id, &vwire.service)));
+    named.extend(permanent.iter().map(|one| (&one.id, &one.service)));
     let service = name.to_owned();
     let has_chain = crate::offer::chain_owner(options, name).await.is_ok_and(|owner| owner.is_some());
     if has_chain && named.is_empty() {
@@ -189,6 +222,7 @@ pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
         named.len() == 1 || named.values().all(|service| *service == name),
         "{name} is ambiguous: use one of the IDs {ids}"
     );
+    permanent.iter().try_for_each(|one| one.remove(options))?;
     for agent in &agents {
         agent.stop(options).await?;
     }

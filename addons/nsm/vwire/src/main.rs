@@ -12,6 +12,7 @@ mod list;
 mod manager;
 mod namespace;
 mod offer;
+mod permanent;
 mod pool;
 
 use std::process::ExitCode;
@@ -37,7 +38,7 @@ enum Command {
     Connect(connect::Connect),
     /// Show this machine's wires and the network's services
     List,
-    /// End wires or offers on this machine
+    /// End wires or offers on this machine, including permanent ones
     Close {
         /// The ID of a wire, an interface, the name of an endpoint, or a service
         name: String,
@@ -47,11 +48,15 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let Arguments { command, options } = Arguments::parse();
+    let Arguments { command, options } = sdk::parse();
     sdk::run(async {
         match command {
-            Command::Offer(offer) => agent::run(offer.foreground, offer.run(&options)).await,
-            Command::Connect(connect) => agent::run(connect.foreground, connect.run(&options)).await,
+            Command::Offer(offer) if offer.lifetime.needs_unit() => offer.make_permanent(&options).await,
+            Command::Offer(offer) => agent::run(&options, &offer.lifetime, offer.run(&options)).await,
+            Command::Connect(connect) if connect.lifetime.needs_unit() => {
+                connect.make_permanent(&options).await
+            }
+            Command::Connect(connect) => agent::run(&options, &connect.lifetime, connect.run(&options)).await,
             Command::List => list::list(&options).await,
             Command::Close { name } => list::close(&options, &name).await,
             Command::Watch => list::watch(&options).await,

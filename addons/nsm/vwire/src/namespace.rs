@@ -38,6 +38,21 @@ impl Target {
         }
     }
 
+    /// Checks that the options select the same namespace in a unit and after a reboot. Returns its name in `ip netns`.
+    pub(crate) fn lasting_name(&self) -> Result<Option<&str>> {
+        let namespace = self.find()?;
+        if let Some(path) = &self.netns {
+            // After a reboot, the same path in /proc belongs to another process.
+            let name = path.to_str().filter(|name| !name.contains('/'));
+            return name.map(Some).context("with --permanent, give --netns a name from `ip netns list`");
+        }
+        ensure!(
+            self.container.is_some() || namespace.inode == fs::metadata("/proc/1/ns/net")?.ino(),
+            "with --permanent, name this namespace with --netns or --container"
+        );
+        Ok(None)
+    }
+
     /// The name or path that the user has given.
     pub(crate) fn name(&self) -> Option<&str> {
         self.container.as_deref().or_else(|| self.netns.as_ref()?.to_str())
@@ -61,7 +76,7 @@ fn container_pid(id: &str) -> Result<u32> {
 #[derive(Debug, Clone)]
 pub(crate) struct Namespace {
     pub(crate) path: PathBuf,
-    inode: u64,
+    pub(crate) inode: u64,
     /// The only reference to a private namespace.
     _private: Option<Rc<File>>,
 }
@@ -206,5 +221,30 @@ impl Undo {
 impl Drop for Undo {
     fn drop(&mut self) {
         let _already_ended = self.0.wait();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_cannot_be_permanent() {
+        let target = Target { netns: Some(OWN.into()), container: None };
+        assert!(target.lasting_name().unwrap_err().to_string().contains("a name from `ip netns list`"));
+    }
+
+    #[test]
+    fn undo_waits_for_a_child_that_outlives_the_agent() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut undo = Undo::new(&[file.path().as_ref()]).unwrap();
+        undo.wait_for_children().unwrap();
+        undo.push(r#"echo undone >> "$1""#).unwrap();
+        // A slow machine can only hide a failure.
+        let script = r#"sleep 0.2; echo changed >> "$0""#;
+        let mut child = Command::new("sh").args(["-c", script]).arg(file.path()).spawn().unwrap();
+        drop(undo);
+        child.wait().unwrap();
+        assert_eq!(fs::read_to_string(file).unwrap(), "changed\nundone\n");
     }
 }

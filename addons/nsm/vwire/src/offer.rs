@@ -22,7 +22,7 @@ use serde_json::json;
 use tokio::net::UnixListener;
 use tokio::time::{sleep, timeout};
 
-use crate::agent::{self, Agent};
+use crate::agent::{self, Agent, Lifetime};
 use crate::dns::Resolver;
 use crate::endpoint::{Addressing, Endpoint, Kind};
 use crate::exit::{self, Exit};
@@ -30,6 +30,7 @@ use crate::hop::Hops;
 use crate::limits::{CLOSE_TIMEOUT, HOPS_MAX, REFRESH, RETRY};
 use crate::manager::{self, Grant, Map, call};
 use crate::namespace::{Namespace, Target};
+use crate::permanent;
 use crate::pool::Pool;
 
 /// The label of the endpoint at the end of a chain.
@@ -78,18 +79,22 @@ pub(crate) struct Offer {
     /// Be a hop of the service: forward its wires through the namespace
     #[arg(long, group = "kind", requires_all = ["label", "namespace"], conflicts_with_all = ["addresses", "through"])]
     pass_through: bool,
-    /// Do not go into the background
-    #[arg(long)]
-    pub(crate) foreground: bool,
+    #[command(flatten)]
+    pub(crate) lifetime: Lifetime,
 }
 
 impl Offer {
+    pub(crate) async fn make_permanent(&self, options: &Options) -> Result<()> {
+        self.check()?;
+        permanent::create(options, Agent::new(self.new_name(), &self.service, None), &self.target).await
+    }
+
     pub(crate) async fn run(&self, options: &Options) -> Result<()> {
         self.check()?;
         self.check_chain(options).await?;
         let target = self.target.find()?;
-        let name = format!("{:.40}-{}", self.service, crate::new_id());
-        let _entry = Agent::enter(options, &name, &self.service, None)?;
+        let name = permanent::own_id().unwrap_or_else(|| self.new_name());
+        let _entry = Agent::new(name.clone(), &self.service, None).enter(options)?;
         let namespace = if self.exit || self.vl3 { router()? } else { target.clone() };
         let kind = self.kind(options, &namespace)?;
         let exit = self.exit.then(|| Exit::start(target.clone(), namespace.clone())).transpose()?;
@@ -116,6 +121,11 @@ impl Offer {
         drop(listener);
         registration.unregister().await;
         result
+    }
+
+    /// A name for the endpoint.
+    fn new_name(&self) -> String {
+        format!("{:.40}-{}", self.service, crate::new_id())
     }
 
     fn check(&self) -> Result<()> {
