@@ -4,17 +4,18 @@
 //! asked for it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Instant;
 
 use anyhow::Result;
 use sdk::{BlockSize, Rate, Records, TokenBucket};
+use tokio::net::UdpSocket;
 
 use crate::agent::Agent;
 use crate::limits::{
-    COOKIE_PERIOD_S, REGISTRATION_TTL, REGISTRATIONS_MAX, RELAY_RATE, RELAY_RATE_SOURCE, RELAY_RATE_TOTAL,
-    RENDEZVOUS_MAX,
+    COOKIE_PERIOD_S, DATAGRAM_BYTES_MAX, OTHER_PORT, REGISTRATION_TTL, REGISTRATIONS_MAX, RELAY_RATE,
+    RELAY_RATE_SOURCE, RELAY_RATE_TOTAL, RENDEZVOUS_MAX,
 };
 use crate::link::{derive, is_signed};
 use crate::message::{Kind, Message, RendezvousId};
@@ -30,6 +31,8 @@ struct Gateway {
     started: Instant,
     /// The announced address.
     address: Option<SocketAddr>,
+    /// The port that only reports addresses, or 0. Two ports show whether a NAT has a port per destination.
+    other_port: u16,
     /// The rendezvous keys of current members.
     keys: BTreeMap<RendezvousId, BTreeSet<[u8; 32]>>,
     owners: BTreeMap<RendezvousId, Owner>,
@@ -56,21 +59,38 @@ pub(crate) async fn run(agent: Rc<Agent>) -> Result<()> {
     let mut gateway = Gateway::new(Instant::now());
     let mut messages = socket.messages();
     let mut announce = std::pin::pin!(agent.announce(GATEWAY_RECORD, value));
+    let mut other: Option<UdpSocket> = None;
+    let mut buffer = [0; DATAGRAM_BYTES_MAX as usize];
     records.mark_changed();
     loop {
         tokio::select! {
             failure = &mut announce => return failure,
             Ok(()) = records.changed() => gateway.handle_records(&records.borrow()),
             (from, message, payload) = messages.next() => {
-                gateway.address = address.get();
+                if std::mem::replace(&mut gateway.address, address.get()).is_some() != address.get().is_some() {
+                    other = if address.get().is_some() { bind_other_port().await } else { None };
+                    gateway.other_port = other.as_ref().and_then(|it| it.local_addr().ok()).map_or(0, |it| it.port());
+                }
                 if !agent.is_paused()
                     && let Some((to, datagram)) = gateway.handle(from, message, &payload, Instant::now())
                 {
                     socket.send(to, &datagram);
                 }
             }
+            Some((length, from)) = async { other.as_ref()?.recv_from(&mut buffer).await.ok() } => {
+                if let Some((other, answer)) = other.as_ref().zip(gateway.reflect(from, &buffer[..length]))
+                    && !agent.is_paused()
+                {
+                    let _lost = other.send_to(&answer, from).await;
+                }
+            }
         }
     }
+}
+
+async fn bind_other_port() -> Option<UdpSocket> {
+    let choices = [OTHER_PORT, 0].map(|port| SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
+    UdpSocket::bind(&choices[..]).await.ok()
 }
 
 impl Gateway {
@@ -79,6 +99,7 @@ impl Gateway {
             secret: sdk::random(),
             started: now,
             address: None,
+            other_port: 0,
             keys: BTreeMap::new(),
             owners: BTreeMap::new(),
             sources: BTreeMap::new(),
@@ -108,16 +129,26 @@ impl Gateway {
         if self.address.is_none() || is_alias(from) || !self.keys.contains_key(&message.id) {
             return None;
         }
-        let answer = |kind, token| (from, Message { kind, token, address: from, ..message }.encode(&[]));
+        let answer =
+            |kind, token, payload| (from, Message { kind, token, address: from, ..message }.encode(payload));
+        let other_port = self.other_port.to_be_bytes();
         if message.kind == Kind::Hello {
-            Some(answer(Kind::Cookie, self.cookie(message.id, from, 0, now)))
+            let other_port = if payload.len() >= other_port.len() { &other_port[..] } else { &[] };
+            Some(answer(Kind::Cookie, self.cookie(message.id, from, 0, now), other_port))
         } else if message.kind == Kind::Register {
-            self.register(from, message, payload, now).map(|()| answer(Kind::Registered, 0))
+            self.register(from, message, payload, now).map(|()| answer(Kind::Registered, 0, &[]))
         } else if message.kind == Kind::Forward {
             self.forward(from, message, payload, now)
         } else {
             None
         }
+    }
+
+    /// Answers a Hello at the other port with the sender's address, but without a cookie.
+    fn reflect(&self, from: SocketAddr, datagram: &[u8]) -> Option<Vec<u8>> {
+        let (hello, _) = Message::decode(datagram)?;
+        let answer = Message { kind: Kind::Cookie, token: 0, address: from, ..hello };
+        (hello.kind == Kind::Hello && self.keys.contains_key(&hello.id)).then(|| answer.encode(&[]))
     }
 
     fn register(&mut self, from: SocketAddr, message: Message, payload: &[u8], now: Instant) -> Option<()> {

@@ -3,6 +3,7 @@
 //! The owner runs an `agent` next to its node. It keeps the `shares`, stays reachable through `rendezvous` and
 //! `registration`, and admits visitors in `reception`. A `visitor` has only a `link`: its `finder` looks for a path,
 //! and `tunnel` carries the service's traffic on it. Both ends use one `socket` for everything.
+//! `finder`, the owner's `responder` and their common `traversal` are state machines without I/O.
 //!
 //! Must never: let a visitor choose a target, or reveal a name or address of the mesh.
 //!
@@ -23,11 +24,14 @@ mod quic;
 mod reception;
 mod registration;
 mod rendezvous;
+mod responder;
+mod search;
 mod shares;
 mod socket;
 mod target;
 #[cfg(test)]
 mod tests;
+mod traversal;
 mod tunnel;
 mod visitor;
 mod web;

@@ -2,10 +2,15 @@
 
 use std::time::Duration;
 
+use sdk::{BlockSize, Rate};
+
 // Links and shares.
 
 /// The agent's UDP port. It is fixed, so that a firewall can allow it and links survive a restart.
 pub(crate) const PORT: u16 = 7890;
+/// A gateway's other UDP port, at which visitors and owners measure their NATs. It is fixed for firewalls, and lies
+/// below [`PORT`], because the agents of further networks tend to get the ports above.
+pub(crate) const OTHER_PORT: u16 = 7889;
 /// Lifetime of a private link without `--for`, in seconds: a forgotten link must not stay open.
 pub(crate) const LIFETIME_DEFAULT_S: u64 = 86_400;
 /// Longest limited lifetime, in seconds. The expiry in a link has 32 bits.
@@ -55,6 +60,8 @@ pub(crate) const TARGET_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Requested size of the socket's buffers: one socket carries the bursts of all visitors.
 pub(crate) const SOCKET_BUFFER_BYTES: usize = 2 << 20;
+/// Bytes of a received datagram: more than QUIC sends, and enough for the responses of the DHT.
+pub(crate) const DATAGRAM_BYTES_MAX: u16 = 2048;
 /// Datagrams or events that are queued for a task. Further ones are dropped.
 pub(crate) const QUEUE_MAX: usize = 1024;
 /// Relayed paths that a socket remembers. The next datagram restores an evicted one.
@@ -72,10 +79,13 @@ pub(crate) const LOOKUP_DELAY: Duration = Duration::from_millis(750);
 
 // Paths.
 
-/// TTL that passes a home router and a carrier's NAT, but does not reach the other side's NAT.
-pub(crate) const OPENER_TTL: u32 = 4;
-/// Pauses before the owner's punches, in milliseconds. The first lets the visitor send its opener.
-pub(crate) const PUNCH_PAUSES_MS: [u64; 5] = [150, 250, 600, 1000, 2000];
+/// TTL of the openers of an introduction. It passes a home router and a carrier's NAT, but does not reach the other
+/// side's NAT. It exceeds the TTL between members, because a visitor may send nothing else until a punch arrives.
+pub(crate) const INTRODUCTION_TTL: u8 = 4;
+/// Probes of an introduction to one address, which may be a victim's. That makes five in an attempt.
+pub(crate) const INTRODUCTION_RATE: Rate = Rate::per_second(1, 2);
+/// Time from the first openers to the first probes. It lets the other side send its openers.
+pub(crate) const PUNCH_DELAY: Duration = Duration::from_millis(200);
 /// Addresses that an owner punches at a time. Anyone can supply an address, so this bounds the traffic that
 /// an attacker can cause.
 pub(crate) const PUNCHES_MAX: usize = 256;
@@ -95,6 +105,39 @@ pub(crate) const PATH_PENALTY: Duration = Duration::from_secs(3);
 pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for measuring the latency of a link: one lookup and the punches.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
+
+// Negotiated attempts.
+
+/// Time on a relayed path before the first offer. By then, the introduction has had its chance, and the owner has
+/// admitted the visitor.
+pub(crate) const OFFER_DELAY: Duration = Duration::from_secs(2);
+/// Time for the owner to measure its NAT and to answer.
+pub(crate) const OFFER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Longest pause between offers without an answer. Each needs a survey, and an old owner never answers.
+pub(crate) const OFFER_PAUSE_MAX: Duration = Duration::from_secs(900);
+/// Longest round trip that an owner believes. A visitor must not keep it waiting.
+pub(crate) const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
+/// Time for the gateways to answer one round of a survey.
+pub(crate) const SURVEY_ROUND_TIMEOUT: Duration = Duration::from_millis(800);
+/// Rounds of a survey: the main socket, a few fresh sockets, and many.
+pub(crate) const SURVEY_ROUNDS_MAX: u8 = 3;
+/// Datagrams of the longest survey.
+pub(crate) const SURVEY_COST: u64 = 60;
+/// The number of a survey's first socket. All of them lie below [`ATTEMPT_SOCKETS`].
+pub(crate) const SURVEY_FIRST_SOCKET: u16 = 1;
+/// The addresses that one operator may control. `nat` counts one observer in each.
+pub(crate) const OPERATOR: BlockSize = BlockSize::new(16, 32);
+/// Socket numbers that an attempt of `nat` may use. Each attempt starts at a multiple of it.
+pub(crate) const ATTEMPT_SOCKETS: u16 = 256;
+/// Datagrams of an owner's surveys and negotiated attempts: a dozen visitors at once, then the widest search once a
+/// minute, as between members.
+pub(crate) const NEGOTIATION_RATE: Rate = Rate::per_second(32, 8192);
+/// Spare sockets that carry the paths of an owner's visitors. Further visitors stay relayed.
+pub(crate) const HELD_SOCKETS_MAX: u16 = 128;
+/// Such a socket is closed after this time without a ping. Its connection has ended by then.
+pub(crate) const HELD_SOCKET_TIMEOUT: Duration = Duration::from_millis(IDLE_TIMEOUT_MS as u64);
+/// Spare sockets get 1/N of the open files. With the usual limit of 1024, that is enough for an attempt.
+pub(crate) const SPARE_FILE_DIVISOR: u64 = 3;
 
 // Gateways.
 

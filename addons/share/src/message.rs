@@ -26,6 +26,8 @@ pub(crate) enum Kind {
     Forward,
     /// A relayed payload.
     Deliver,
+    /// Describes the sender's NAT. A visitor requests an attempt with it, and the owner agrees with its own.
+    Offer,
 }
 
 /// The header of a message. PROTOCOL.md lists the fields that each kind uses.
@@ -55,8 +57,8 @@ impl Message {
 
     /// The header and the payload.
     pub(crate) fn decode(mut datagram: &[u8]) -> Option<(Self, &[u8])> {
-        use Kind::{Call, Cookie, Deliver, Forward, Hello, Ping, Pong, Punch, Register, Registered};
-        let kinds = [Ping, Call, Pong, Punch, Hello, Cookie, Register, Registered, Forward, Deliver];
+        use Kind::{Call, Cookie, Deliver, Forward, Hello, Offer, Ping, Pong, Punch, Register, Registered};
+        let kinds = [Ping, Call, Pong, Punch, Hello, Cookie, Register, Registered, Forward, Deliver, Offer];
         let rest = &mut datagram;
         let [first] = take(rest)?;
         let message = Self {

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_local;
 use tokio::time::{sleep_until, timeout};
 
-use crate::limits::{CLOSE_TIMEOUT, DHT_RETRY, QUEUE_MAX, RESOLVE_TIMEOUT};
+use crate::limits::{CLOSE_TIMEOUT, DATAGRAM_BYTES_MAX, DHT_RETRY, QUEUE_MAX, RESOLVE_TIMEOUT};
 use crate::message::RendezvousId;
 use crate::socket::Socket;
 
@@ -33,7 +33,7 @@ impl Network {
         let mut config = EndpointConfig::default();
         // QUIC's fixed bit distinguishes its packets from our messages. The payload size also limits the
         // buffer for KRPC.
-        config.grease_quic_bit(false).max_udp_payload_size(2048).map_err(io::Error::other)?;
+        config.grease_quic_bit(false).max_udp_payload_size(DATAGRAM_BYTES_MAX).map_err(io::Error::other)?;
         let endpoint =
             Endpoint::new_with_abstract_socket(config, None, socket.clone(), Arc::new(TokioRuntime))?;
         let dht = Rc::new(Dht {

@@ -1,6 +1,6 @@
 //! The owner's end of a connection: validates the visitor's address, admits it, and connects it to the service.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use anyhow::{Context, Result};
@@ -18,7 +18,6 @@ use crate::limits::{
 };
 use crate::link::{Protocol, share_id};
 use crate::shares::{PathKind, Refusal, Shares, Visit};
-use crate::socket::is_alias;
 use crate::tunnel::{self, Payloads, UNREACHABLE};
 use crate::{poll_while, quic};
 
@@ -26,8 +25,7 @@ use crate::{poll_while, quic};
 pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
     let endpoint = &agent.network.endpoint;
     let mut changes = agent.shares.changes();
-    let [direct, relayed] = [HANDSHAKES_MAX, RELAYED_HANDSHAKES_MAX].map(Quota::new);
-    let sources = Quota::new(SOURCE_CONNECTIONS_MAX);
+    let entrance = Entrance::default();
     changes.mark_changed();
     loop {
         let incoming = tokio::select! {
@@ -46,13 +44,36 @@ pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
         let path = incoming.remote_address();
         let socket = &agent.network.socket;
         let from = socket.visitor(path).ip();
-        let gateway = socket.gateway(path);
-        let handshakes = if is_alias(path) { &relayed } else { &direct };
-        let source = sources.acquire((gateway, BlockSize::SUBSCRIBER.block_of(from)));
-        match source.zip(handshakes.acquire(gateway)) {
+        match entrance.acquire(socket.gateway(path), from) {
             Some(permits) => drop(spawn_local(serve(agent.clone(), incoming, from, permits))),
             None => incoming.refuse(),
         }
+    }
+}
+
+/// The limits of connections, and of those that are not yet admitted. A gateway can invent addresses, so its visitors
+/// count separately.
+pub(crate) struct Entrance {
+    sources: Quota<(Option<SocketAddr>, IpAddr)>,
+    direct: Quota<()>,
+    relayed: Quota<SocketAddr>,
+}
+
+impl Default for Entrance {
+    fn default() -> Self {
+        Self {
+            sources: Quota::new(SOURCE_CONNECTIONS_MAX),
+            direct: Quota::new(HANDSHAKES_MAX),
+            relayed: Quota::new(RELAYED_HANDSHAKES_MAX),
+        }
+    }
+}
+
+impl Entrance {
+    /// The permits for a connection and for its handshake.
+    pub(crate) fn acquire(&self, gateway: Option<SocketAddr>, from: IpAddr) -> Option<(Permit, Permit)> {
+        let source = self.sources.acquire((gateway, BlockSize::SUBSCRIBER.block_of(from)));
+        source.zip(gateway.map_or_else(|| self.direct.acquire(()), |gateway| self.relayed.acquire(gateway)))
     }
 }
 

@@ -30,7 +30,7 @@ use crate::message::RendezvousId;
 use crate::target::TargetCache;
 use crate::web::WebLink;
 use visit::Sockets;
-pub(crate) use visit::{Refusal, SocketPermit, Visit};
+pub(crate) use visit::{Refusal, SocketPermit, Visit, files_max};
 
 pub(crate) struct Shares {
     pub(crate) seed: [u8; 32],
@@ -41,6 +41,9 @@ pub(crate) struct Shares {
     changes: watch::Sender<()>,
     unsaved: Rc<Notify>,
     sockets: Rc<Sockets>,
+    /// The results of [`Shares::admit`] since the start.
+    pub(crate) admitted: Cell<u64>,
+    pub(crate) refused: Cell<u64>,
 }
 
 /// A share in a running agent.
@@ -74,7 +77,17 @@ impl Shares {
         let all = Vec::from_iter(shares.into_iter().map(|(share, history)| Shared::new(share, history)));
         let changes = watch::Sender::new(());
         let sockets = Rc::new(Sockets::new());
-        Ok(Self { seed, path, node, all: all.into(), changes, unsaved: Rc::default(), sockets })
+        Ok(Self {
+            seed,
+            path,
+            node,
+            all: all.into(),
+            changes,
+            unsaved: Rc::default(),
+            sockets,
+            admitted: Cell::new(0),
+            refused: Cell::new(0),
+        })
     }
 
     /// Ends the shares of an earlier node, because this machine has since left the network or replaced its keys.
@@ -104,6 +117,14 @@ impl Shares {
     /// Whether a share with this ID has not ended.
     pub(crate) fn is_open(&self, id: RendezvousId) -> bool {
         self.all.borrow().iter().any(|shared| shared.rendezvous == id && shared.end().is_none())
+    }
+
+    /// Whether a visitor from this address is connected to a share with this ID.
+    pub(crate) fn has_visitor(&self, id: RendezvousId, from: IpAddr) -> bool {
+        let is_connected = |entry: &VisitEntry| entry.address == from && entry.connections > 0;
+        let all = self.all.borrow();
+        all.iter()
+            .any(|shared| shared.rendezvous == id && shared.history.borrow().visits.iter().any(is_connected))
     }
 
     /// The key for a new share. A link locates the owner while its key is in use, so a private share gets a
@@ -324,7 +345,7 @@ impl RendezvousKey {
 
 impl PathKind {
     pub(crate) fn of(path: std::net::SocketAddr) -> Self {
-        if crate::socket::is_alias(path) { Self::Relayed } else { Self::Direct }
+        if crate::socket::is_relayed(path) { Self::Relayed } else { Self::Direct }
     }
 
     pub(crate) fn name(self) -> &'static str {

@@ -17,13 +17,14 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::directory::Known;
-use crate::finder::{Finder, Path};
+use crate::finder::{Finder, Path, Purpose};
 use crate::limits::{
     CHECK_INTERVAL, HANDSHAKE_TIMEOUT, INPUT_BYTES_MAX, INPUT_LINES_MAX, OPEN_TIMEOUT, PAYLOAD_BYTES_MAX,
     PROBE_TIMEOUT,
 };
 use crate::link::{Link, LinkError, Protocol, derive};
 use crate::network::{Bootstrap, Network};
+use crate::search::Search;
 use crate::shares::{PathKind, Refusal};
 use crate::socket::OWNER;
 use crate::tunnel::{self, Payloads, UNREACHABLE};
@@ -65,8 +66,8 @@ impl OpenCommand {
         let network = Network::new(0, &self.bootstrap).context("cannot open a UDP socket")?;
         let seed = stored_seed(&self.options).unwrap_or_else(sdk::random);
         let token = derive(&seed, &[&link.key[..], &link.secret].concat());
-        let finder = Finder::new(network.clone(), link);
-        let visitor = Visitor { finder, token, address, is_json: self.options.json };
+        let search = Search::new(network.clone(), link, Purpose::Visit);
+        let visitor = Visitor { search, token, address, is_json: self.options.json };
         let result = sdk::serve(visitor.run(&port)).await;
         network.close().await;
         result
@@ -91,7 +92,7 @@ fn read_link() -> Result<Link, LinkError> {
 }
 
 struct Visitor {
-    finder: Finder,
+    search: Search,
     /// Identifies this visitor to this share only.
     token: [u8; 16],
     /// The address of the [`Port`].
@@ -108,10 +109,10 @@ enum Port {
 impl Visitor {
     /// Serves the port until the link ends, which is always an error.
     async fn run(&self, port: &Port) -> Result<()> {
-        let expiry = poll_while(CHECK_INTERVAL, || self.finder.link.check_expiry().is_ok());
+        let expiry = poll_while(CHECK_INTERVAL, || self.search.link.check_expiry().is_ok());
         tokio::select! {
             failure = self.stay_connected(port) => failure,
-            reason = self.finder.run() => Err(reason.into()),
+            reason = self.search.run() => Err(reason.into()),
             () = expiry => Err(Refusal::Expired.into()),
         }
     }
@@ -120,11 +121,11 @@ impl Visitor {
         let (mut connection, mut path) =
             timeout(OPEN_TIMEOUT, self.connect(true)).await.ok().context(NO_ANSWER)??;
         let address = self.address;
-        let place = match self.finder.link.protocol {
+        let place = match self.search.link.protocol {
             Protocol::Tcp => format!("{address} (for a web page: http://{address}/)"),
             Protocol::Udp => format!("{address} (UDP)"),
         };
-        let way = PathKind::of(path.address).name();
+        let way = kind(path).name();
         let text = format!("The service is at {place}.\nThe path is {way}. Press Ctrl-C to close it.");
         self.report("open", Some(path), &text)?;
         loop {
@@ -138,7 +139,7 @@ impl Visitor {
             connection.close(0u32.into(), b"");
             drop(tasks);
             self.report("lost", None, "The connection has ended; reconnecting.")?;
-            self.finder.recheck();
+            self.search.report(Finder::handle_connection_end);
             (connection, path) = self.connect(false).await?;
             self.report("reconnected", Some(path), "Connected again.")?;
         }
@@ -147,8 +148,8 @@ impl Visitor {
     /// Retries until the owner admits or rejects us. A returning visitor waits for a busy owner.
     async fn connect(&self, is_first: bool) -> Result<(Connection, Path), Refusal> {
         loop {
-            let path = self.finder.next_path(None).await;
-            self.finder.network.socket.steer(path.address);
+            let path = self.search.next_path(None).await;
+            self.steer(path);
             match timeout(HANDSHAKE_TIMEOUT, self.enter()).await {
                 Ok(Ok(connection)) => return Ok((connection, path)),
                 Ok(Err(error)) => {
@@ -158,15 +159,15 @@ impl Visitor {
                 }
                 Err(_silent) => {}
             }
-            self.finder.reject(path);
+            self.search.report(|finder, now| finder.handle_failed_handshake(path, now));
         }
     }
 
     async fn enter(&self) -> Result<Connection> {
-        let connection = handshake(&self.finder, OWNER).await?;
-        quic::raise_limits(&connection, self.finder.link.protocol);
+        let connection = handshake(&self.search, OWNER).await?;
+        quic::raise_limits(&connection, self.search.link.protocol);
         let (mut request, mut answer) = connection.open_bi().await?;
-        let is_sent = request.write_all(&[self.finder.link.secret, self.token].concat()).await.is_ok();
+        let is_sent = request.write_all(&[self.search.link.secret, self.token].concat()).await.is_ok();
         if is_sent && answer.read_u8().await.is_ok() {
             Ok(connection)
         } else {
@@ -177,20 +178,25 @@ impl Visitor {
     /// Moves the connection to each new path. Returns when the agent has restarted, and so has lost the connection.
     async fn follow(&self, mut path: Path) -> Result<()> {
         loop {
-            let next = self.finder.next_path(Some(path)).await;
+            let next = self.search.next_path(Some(path)).await;
             if next.run != path.run {
                 return Ok(());
             }
             path = next;
-            self.finder.network.socket.steer(path.address);
-            let way = PathKind::of(path.address).name();
+            self.steer(path);
+            let way = kind(path).name();
             self.report("moved", Some(path), &format!("Changed to a {way} path."))?;
         }
     }
 
+    fn steer(&self, path: Path) {
+        let socket = &self.search.network.socket;
+        socket.steer(socket.path(path.route));
+    }
+
     fn report(&self, event: &str, path: Option<Path>, text: &str) -> Result<()> {
-        let protocol = self.finder.link.protocol;
-        let way = path.map(|path| PathKind::of(path.address));
+        let protocol = self.search.link.protocol;
+        let way = path.map(kind);
         let json = json!({ "event": event, "address": self.address, "protocol": protocol, "way": way });
         print_line(if self.is_json { json.to_string() } else { text.into() })
     }
@@ -266,17 +272,21 @@ async fn serve_udp(socket: &UdpSocket, connection: &Connection) -> Option<()> {
 /// Measures the round-trip time to the owner of a link. The secret is not sent, so this counts as neither a
 /// use nor a visit.
 pub(crate) async fn probe(network: &Rc<Network>, link: &Link) -> Option<Duration> {
-    let finder = Finder::restricted(network.clone(), link.clone());
-    let connect = async { handshake(&finder, finder.next_path(None).await.address).await };
+    let search = Search::new(network.clone(), link.clone(), Purpose::Measurement);
+    let connect = async { handshake(&search, network.socket.path(search.next_path(None).await.route)).await };
     tokio::select! {
         connection = timeout(PROBE_TIMEOUT, connect) => Some(connection.ok()?.ok()?.rtt()),
-        _ = finder.run() => None,
+        _ = search.run() => None,
     }
 }
 
-async fn handshake(Finder { network, link, .. }: &Finder, path: SocketAddr) -> Result<Connection> {
+async fn handshake(Search { network, link, .. }: &Search, path: SocketAddr) -> Result<Connection> {
     let name = quic::server_name(&link.secret);
     Ok(network.endpoint.connect_with(quic::client(link.key)?, path, &name)?.await?)
+}
+
+fn kind(path: Path) -> PathKind {
+    if path.route.is_relayed() { PathKind::Relayed } else { PathKind::Direct }
 }
 
 fn refusal(error: ConnectionError) -> Option<Refusal> {

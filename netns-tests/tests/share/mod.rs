@@ -2,6 +2,7 @@
 
 mod directory;
 mod examples;
+mod hard_nats;
 mod hostile;
 mod https;
 mod links;

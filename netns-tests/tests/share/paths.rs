@@ -153,7 +153,7 @@ fn visitors_in_the_owners_home_need_no_internet() {
 }
 
 /// Joins the network of a gateway, and starts a service and an agent without a DHT.
-fn join<'m>(owner: &'m Machine, gateway: &Machine) -> (Echo, Share<'m>) {
+pub(super) fn join<'m>(owner: &'m Machine, gateway: &Machine) -> (Echo, Share<'m>) {
     owner.join(&gateway.invite(&[]));
     wait_until("the gateway is announced", DEADLINE, || {
         (owner.hopmesh(&["record", "get", "share/gateway"]).code == Some(0)).then_some(())

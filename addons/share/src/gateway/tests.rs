@@ -12,7 +12,7 @@ const VISITOR: SocketAddr = host(3);
 const OTHER: SocketAddr = host(4);
 
 const fn host(number: u8) -> SocketAddr {
-    SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, number)), 1)
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, number)), 1)
 }
 
 /// A gateway with a registered owner, and the header of a visitor.
@@ -80,4 +80,39 @@ fn relaying_is_limited_in_rate_and_time() {
         assert!(register(&mut gateway, KEY, GATEWAY, OWNER, later));
         assert_eq!(gateway.handle(OWNER, header, b"data", later).is_some(), is_relayed);
     }
+}
+
+#[test]
+fn only_a_padded_hello_learns_the_other_port_which_gives_no_cookie() {
+    let now = Instant::now();
+    let (mut gateway, header) = gateway(now);
+    gateway.other_port = OTHER_PORT;
+    let hello = Message::new(Kind::Hello, KEY.id(), 7);
+    for (padding, payload) in [(&[][..], &[][..]), (&[0], &[]), (&[0; 9], &OTHER_PORT.to_be_bytes())] {
+        let (_, answer) = gateway.handle(VISITOR, hello, padding, now).unwrap();
+        assert_eq!(Message::decode(&answer).unwrap().1, payload);
+    }
+    let reflect = |message: Message| gateway.reflect(VISITOR, &message.encode(&[]));
+    assert_eq!(reflect(hello), Some(Message { kind: Kind::Cookie, address: VISITOR, ..hello }.encode(&[])));
+    assert_eq!([header, Message { id: [0; 8], ..hello }].map(reflect), [None, None]);
+}
+
+#[test]
+fn the_registrations_of_one_subscriber_share_a_rate() {
+    let now = Instant::now();
+    let (mut gateway, header) = gateway(now);
+    let mut sent = 0;
+    for _ in 0..3 {
+        // Each further key of the member would bring a new budget.
+        gateway.owners.values_mut().for_each(|owner| owner.budget = TokenBucket::default());
+        sent += 1000 * (0..6000).filter_map(|_| gateway.handle(OWNER, header, &[0; 957], now)).count();
+    }
+    assert_eq!(sent, RELAY_RATE_SOURCE as usize);
+}
+
+#[test]
+fn a_member_that_changes_its_keys_leaves_no_registration_behind() {
+    let (mut gateway, _) = gateway(Instant::now());
+    gateway.handle_records(&Records::new());
+    assert!(gateway.owners.is_empty());
 }

@@ -62,6 +62,19 @@ impl Shares {
         from: IpAddr,
         way: PathKind,
     ) -> Result<Visit, Refusal> {
+        let result = self.start_visit(shared, visitor, from, way);
+        let counter = if result.is_ok() { &self.admitted } else { &self.refused };
+        counter.update(|count| count + 1);
+        result
+    }
+
+    fn start_visit(
+        &self,
+        shared: &Rc<Shared>,
+        visitor: [u8; 16],
+        from: IpAddr,
+        way: PathKind,
+    ) -> Result<Visit, Refusal> {
         shared.end().map_or(Ok(()), Err)?;
         let pseudonym = derive::<4>(&visitor, b"pseudonym");
         let name = HEXLOWER.encode(&pseudonym);
@@ -137,10 +150,14 @@ fn evict_visit(visits: &mut Vec<VisitEntry>) {
     }
 }
 
+/// The number of open files that this process plans with.
+pub(crate) fn files_max() -> u64 {
+    getrlimit(Resource::Nofile).current.map_or(FILES_MAX, |files| files.min(FILES_MAX))
+}
+
 impl Sockets {
     pub(super) fn new() -> Self {
-        let files = getrlimit(Resource::Nofile).current.map_or(FILES_MAX, |files| files.min(FILES_MAX));
-        let [total, share, source] = FILE_DIVISORS.map(|divisor| (files / divisor) as usize);
+        let [total, share, source] = FILE_DIVISORS.map(|divisor| (files_max() / divisor) as usize);
         Self { by_share: Quota::with_total(share, total), by_source: Quota::new(source) }
     }
 }

@@ -1,0 +1,158 @@
+use std::time::Duration;
+
+use nat::{EscalationLevel, Side};
+use wire::{Candidate, Dependence, NatProfile};
+
+use super::*;
+use crate::limits::ROUND_TRIP_MAX;
+use crate::traversal::Offer;
+use crate::traversal::tests::{Facts, GATEWAYS, ID, public};
+
+const GATEWAY: SocketAddr = GATEWAYS[0];
+const VISITOR: SocketAddr = public(20);
+const MINUTE: Duration = Duration::from_secs(60);
+
+struct Test {
+    responder: Responder,
+    owner: Facts,
+    now: Instant,
+}
+
+/// A datagram of the responder, with its TTL.
+type Sent = (Route, Message, Option<u8>);
+
+impl Test {
+    fn new() -> Self {
+        Self { responder: Responder::new(1, 2), owner: Facts::default(), now: Instant::now() }
+    }
+
+    fn run(&mut self, duration: Duration) -> Vec<Sent> {
+        let end = self.now + duration;
+        let mut sent = vec![];
+        loop {
+            match self.responder.poll_output(self.now) {
+                Output::Socket(Action::Send { route, datagram, ttl }) => {
+                    sent.push((route, Message::decode(&datagram).unwrap().0, ttl));
+                }
+                Output::Socket(_) => {}
+                Output::Wait(Some(deadline)) if deadline <= end => self.now = deadline,
+                Output::Wait(_) => return sent,
+            }
+        }
+    }
+
+    fn receive(&mut self, route: Route, message: Message, payload: &[u8]) -> Vec<Sent> {
+        self.responder.handle_message(route, message, payload, &self.owner, self.now);
+        self.run(Duration::ZERO)
+    }
+
+    /// Returns the owner's address if the Pong has it.
+    fn call(&mut self, visitor: SocketAddr) -> Option<SocketAddr> {
+        let (_, pong, _) =
+            self.receive(relayed(visitor), Message::new(Kind::Call, ID, 3), &[]).pop().unwrap();
+        Some(pong.address).filter(SocketAddr::is_ipv4)
+    }
+
+    /// Sends the offer of a visitor with random ports. Returns the owner's Hello if it starts a survey.
+    fn offer(&mut self, route: Route, claimed: SocketAddr) -> Option<Message> {
+        let strict = Dependence::AddressAndPortDependent;
+        let profile = NatProfile { mapping: strict, filtering: strict, ..NatProfile::default() };
+        let side = Side { profile, public: Candidate::new(claimed), ..Side::default() };
+        let offer = Offer { attempt: 4, is_answer: false, level: EscalationLevel::Wide, side };
+        let header = Message { token: u64::MAX, ..Message::new(Kind::Offer, ID, 3) };
+        self.receive(route, header, &offer.encode()).pop().map(|(_, hello, _)| hello)
+    }
+
+    fn report(&mut self, hello: Message, address: SocketAddr) -> Vec<Sent> {
+        self.receive(Route::main(GATEWAY), Message { kind: Kind::Cookie, address, ..hello }, &[])
+    }
+}
+
+fn relayed(visitor: SocketAddr) -> Route {
+    Route::Relayed { gateway: GATEWAY, id: ID, visitor }
+}
+
+#[test]
+fn a_call_opens_the_nat_before_its_answer_and_causes_five_anonymous_punches() {
+    let mut test = Test::new();
+    let first = test.receive(relayed(VISITOR), Message::new(Kind::Call, ID, 3), &[]);
+    let [(opened, _, Some(_)), (_, pong, None)] = first[..] else { panic!("{first:?}") };
+    assert_eq!(opened, Route::main(VISITOR));
+    assert_eq!(pong, Message { token: 1, address: test.owner.reflexive, ..Message::new(Kind::Pong, ID, 3) });
+    assert!(test.call(VISITOR).is_some());
+    let punches: Vec<_> = test.run(MINUTE).into_iter().filter(|(.., ttl)| ttl.is_none()).collect();
+    assert_eq!(punches, [(opened, Message::new(Kind::Punch, [0; 8], 0), None); 5]);
+    assert_eq!(test.responder.poll_output(test.now), Output::Wait(None));
+}
+
+#[test]
+fn unknown_ids_get_no_answer_and_ended_shares_no_address() {
+    let mut test = Test::new();
+    assert_eq!(test.receive(Route::main(VISITOR), Message::new(Kind::Ping, [8; 8], 3), &[]), []);
+    test.owner.is_open = false;
+    assert_eq!(test.call(VISITOR), None);
+    assert_eq!(test.offer(relayed(VISITOR), VISITOR), None);
+    assert_eq!(test.run(MINUTE), []);
+}
+
+#[test]
+fn a_gateway_cannot_direct_punches_into_the_lan() {
+    let mut test = Test::new();
+    assert_eq!(test.call("192.168.1.1:53".parse().unwrap()), None);
+    assert_eq!(test.run(MINUTE), []);
+}
+
+#[test]
+fn a_flood_of_introductions_is_limited_and_blocks_no_other_source() {
+    let mut test = Test::new();
+    let mut flood = |id, hosts: u8| {
+        for (host, port) in (0..hosts).flat_map(|host| (1..=300).map(move |port| (host, port))) {
+            test.responder.handle_announcement(id, (public(30 + host).ip(), port).into(), test.now);
+        }
+        test.run(Duration::ZERO).len()
+    };
+    assert_eq!(flood([8; 8], 1), SOURCE_PUNCHES_MAX);
+    assert_eq!(flood(ID, 10), PUNCHES_MAX);
+    assert!(test.call(VISITOR).is_some());
+}
+
+#[test]
+fn only_an_admitted_visitor_can_cause_a_search_and_only_at_its_own_address() {
+    let mut test = Test::new();
+    assert_eq!(test.offer(relayed(VISITOR), public(66)), None);
+    assert_eq!(test.offer(Route::main(VISITOR), VISITOR), None);
+    test.owner.has_visitor = false;
+    assert_eq!(test.offer(relayed(VISITOR), VISITOR), None);
+    test.owner.has_visitor = true;
+    let hello = test.offer(relayed(VISITOR), VISITOR).unwrap();
+    assert_eq!(test.report(hello, test.owner.reflexive)[0].1.kind, Kind::Offer);
+    assert_eq!(test.offer(relayed(public(22)), public(22)), None, "only one attempt may run at a time");
+    assert!(!test.run(ROUND_TRIP_MAX).is_empty(), "the visitor must not postpone the start");
+    let probes = test.run(MINUTE);
+    let is_visitor =
+        |route: &Route| matches!(route, Route::Direct { address, .. } if address.ip() == VISITOR.ip());
+    assert!(probes.len() > 1000 && probes.iter().all(|(route, ..)| is_visitor(route)));
+}
+
+#[test]
+fn a_visitor_cannot_keep_the_owner_searching() {
+    let mut test = Test::new();
+    let end = test.now + 10 * MINUTE;
+    let mut probes = 0;
+    while test.now < end {
+        if let Some(hello) = test.offer(relayed(VISITOR), VISITOR) {
+            test.report(hello, test.owner.reflexive);
+        }
+        probes += test.run(MINUTE).len();
+        test.now += Duration::from_secs(1);
+    }
+    assert!((20_000..30_000).contains(&probes), "{probes} probes");
+}
+
+#[test]
+fn an_offer_never_reveals_a_mesh_address() {
+    let mut test = Test::new();
+    let hello = test.offer(relayed(VISITOR), VISITOR).unwrap();
+    assert_eq!(test.report(hello, (test.owner.mesh_ip, 1).into()), []);
+    assert_eq!(test.run(MINUTE), []);
+}

@@ -1,0 +1,102 @@
+//! Visitors get a direct path wherever members need port prediction or guessing for one (`paths/matrix.rs`).
+//!
+//! One pair runs for each strategy and role. `HOPMESH_MATRIX=full` runs all of them.
+
+use netns_tests::NatKind::{self, Firewall, LinuxOpenInput, PortRestricted, SymBlock512, SymRandom, SymSeq};
+use netns_tests::{
+    DEADLINE, Echo, Internet, Ipv6, LinkConditions, Machine, Plan, Share, Visitor, wait_until,
+};
+
+use super::paths::join;
+
+/// The NAT of an owner, and those of its visitors.
+type Row = (NatKind, &'static [NatKind]);
+
+const SOME: [Row; 4] = [
+    (LinuxOpenInput, &[SymRandom, SymSeq]),
+    (SymRandom, &[PortRestricted]),
+    (SymSeq, &[LinuxOpenInput, SymSeq]),
+    (SymBlock512, &[SymBlock512]),
+];
+const ALL: [Row; 6] = [
+    (Firewall, &[SymSeq, SymRandom, SymBlock512]),
+    (PortRestricted, &[SymSeq, SymRandom, SymBlock512]),
+    (LinuxOpenInput, &[SymSeq, SymRandom, SymBlock512]),
+    (SymSeq, &[Firewall, PortRestricted, LinuxOpenInput, SymSeq]),
+    (SymRandom, &[Firewall, PortRestricted, LinuxOpenInput]),
+    (SymBlock512, &[Firewall, PortRestricted, LinuxOpenInput, SymBlock512]),
+];
+/// Guessing fails in two of a hundred attempts. A new visitor tries again sooner than the old one would.
+const TRIES: usize = 3;
+
+fn plan(kind: NatKind) -> Plan {
+    Plan::new(kind).wire(LinkConditions::delay_ms(10))
+}
+
+/// Returns the first visitor on this machine that gets a direct path.
+fn await_direct<'m>(first: Visitor<'m>, machine: &'m Machine, link: &str) -> Visitor<'m> {
+    let mut visitors = [first].into_iter().chain((1..TRIES).map(|_| Visitor::open(machine, link, &[])));
+    let is_direct = |visitor: &Visitor<'_>| {
+        let is_direct = visitor.process.wait_stdout(DEADLINE, |text| text.find("direct")).is_some();
+        eprintln!("{} is {}", machine.name(), if is_direct { "direct" } else { "still relayed" });
+        is_direct
+    };
+    visitors.find(is_direct).unwrap_or_else(|| panic!("{} must get a direct path", machine.name()))
+}
+
+#[test]
+fn visitors_behind_hard_nats_connect_directly_where_members_do() {
+    let is_full = std::env::var("HOPMESH_MATRIX").is_ok_and(|wish| wish == "full");
+    let rows = if is_full { &ALL[..] } else { &SOME };
+    let internet = Internet::new();
+    let [anchor] = internet.anchors(["anchor"]);
+    let gateway = Share::start(&anchor, &[], &[]);
+    let place = |kind, name: String| {
+        let home = internet.home(plan(kind));
+        (home.machine(&name.replace('_', "-")), home)
+    };
+    let owners: Vec<_> = rows.iter().map(|(kind, _)| place(*kind, kind.name().into())).collect();
+    let friends_of = |(owner, kinds): &Row| {
+        Vec::from_iter(kinds.iter().map(|kind| place(*kind, format!("{}-to-{}", kind.name(), owner.name()))))
+    };
+    let friends: Vec<_> = rows.iter().map(friends_of).collect();
+    let agents: Vec<_> = owners.iter().map(|(owner, _)| join(owner, &anchor)).collect();
+    let links: Vec<_> = agents.iter().map(|(_, agent)| agent.create(&["web", "--port", "8000"])).collect();
+
+    // An owner negotiates with one visitor at a time, but different owners work in parallel.
+    let mut visitors = vec![];
+    for turn in 0..friends.iter().map(Vec::len).max().unwrap() {
+        let pairs =
+            || friends.iter().zip(&links).filter_map(|(friends, link)| Some((&friends.get(turn)?.0, link)));
+        let launched: Vec<_> = pairs().map(|(friend, link)| Visitor::launch(friend, link, &[])).collect();
+        for ((friend, link), process) in pairs().zip(launched) {
+            visitors.push(await_direct(Visitor::adopt(friend, process), friend, link));
+        }
+    }
+    let streams: Vec<_> = visitors.iter().map(Visitor::must_echo).collect();
+    drop(gateway);
+    streams.iter().for_each(|stream| Echo::check(stream, &[7; 100_000]));
+    for ((_, agent), ((owner, _), friends)) in agents.iter().zip(owners.iter().zip(&friends)) {
+        wait_until(&format!("the log of {} shows direct visitors", owner.name()), DEADLINE, || {
+            let visits = agent.list()[0]["visits"].take();
+            let direct = visits.as_array()?.iter().filter(|visit| visit["way"] == "direct");
+            (direct.count() >= friends.len()).then_some(())
+        });
+    }
+}
+
+#[test]
+fn two_symmetric_nats_are_bypassed_over_ipv6() {
+    let internet = Internet::new();
+    let [anchor] = internet.anchors(["anchor"]);
+    let homes = [(); 2].map(|()| internet.home(plan(SymRandom).ipv6(Ipv6::Firewall)));
+    let owner = homes[0].machine("owner");
+    let friend = homes[1].machine("friend");
+    let _gateway = Share::start(&anchor, &[], &[]);
+    let (_echo, agent) = join(&owner, &anchor);
+    owner.await_stable_addresses();
+    friend.await_stable_addresses();
+    let visitor = Visitor::open(&friend, &agent.create(&["web", "--port", "8000"]), &[]);
+    visitor.await_output("direct");
+    visitor.must_echo();
+}
