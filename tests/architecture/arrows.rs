@@ -168,7 +168,14 @@ pub(crate) const CRATES: &[Crate] = &[
     above(
         "hopmesh-share",
         "addons/share",
-        &["hopmesh-api", "hopmesh-sdk", "hopmesh-share-dht", "hopmesh-share-https"],
+        &[
+            "hopmesh-api",
+            "hopmesh-nat",
+            "hopmesh-sdk",
+            "hopmesh-share-dht",
+            "hopmesh-share-https",
+            "hopmesh-wire",
+        ],
     ),
     above("hopmesh-hostile", "netns-tests/hostile", &["hopmesh-overlay", "hopmesh-wire"]),
     above("hopmesh-architecture", "tests/architecture", &[]),

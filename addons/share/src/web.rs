@@ -5,13 +5,15 @@
 //!
 //! 1. Both agents prove their identity ([`Peers`]).
 //! 2. The gateway sends an [`Offer`] or the reason why it has none.
-//! 3. The owner sends the 16 bytes of its secret, and the gateway confirms with one byte.
-//! 4. The connection becomes a tunnel of the crate `https`.
+//! 3. The gateway proves its certificate in a TLS handshake. The rest of the connection is inside that session.
+//! 4. The owner sends the 16 bytes of its secret, and the gateway confirms with one byte.
+//! 5. The connection becomes a tunnel of the crate `https`.
 //!
 //! Because the owner connects, the access policy decides which members may put pages under a gateway's domain.
 
 pub(crate) mod certificate;
 pub(crate) mod owner;
+mod proof;
 
 use std::cell::RefCell;
 use std::io::ErrorKind;
@@ -21,8 +23,8 @@ use std::rc::Rc;
 use anyhow::{Context, Result, ensure};
 use sdk::{Node, Peers, Quota, Records, control};
 use serde::{Deserialize, Serialize};
-use share_https::{Certificate, Gateway, Secret};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use share_https::{Certificate, Gateway, receive_secret};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -56,6 +58,10 @@ pub(crate) struct WebLink {
     pub(crate) gateway: String,
     gateway_id: String,
     secret: [u8; 16],
+    /// Whether the gateway must prove its certificate on each connection. It is false for this machine, and if either
+    /// agent was too old for that when the link was created.
+    #[serde(default)]
+    needs_proof: bool,
 }
 
 /// The domain and addresses at which browsers reach a gateway.
@@ -65,6 +71,9 @@ struct Offer {
     is_wildcard: bool,
     port: u16,
     addresses: Vec<IpAddr>,
+    /// Whether the gateway can prove its certificate. Older versions cannot.
+    #[serde(default)]
+    has_proof: bool,
 }
 
 impl Web {
@@ -179,9 +188,8 @@ async fn serve_owner(
         permit.as_ref().context("it serves too many shares: try again later").and_then(|_| offer(&agent));
     control::write(&mut stream, &offer.as_ref().map_err(ToString::to_string)).await?;
     let offer = offer?;
-    let mut secret = Secret([0; 16]);
-    timeout(WEB_TIMEOUT, stream.read_exact(&mut secret.0)).await??;
-    stream.write_u8(0).await?;
+    let certificate = web.certificate.borrow().clone().context("the certificate was removed")?;
+    let (secret, stream) = timeout(WEB_TIMEOUT, receive_secret(stream, &certificate)).await??;
     let mut certificates = web.certificate.subscribe();
     let is_same = |new: &Rc<Certificate>| new.domain == offer.domain && new.is_wildcard == offer.is_wildcard;
     let replaced = async { drop(certificates.wait_for(|new| !new.as_ref().is_some_and(is_same)).await) };
@@ -197,5 +205,6 @@ fn offer(agent: &Agent) -> Result<Offer> {
         is_wildcard: certificate.is_wildcard,
         port: agent.settings.https_port,
         addresses: agent.public_addresses().iter().map(|address| address.ip()).collect(),
+        has_proof: true,
     })
 }

@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 
 use netns_tests::{
-    DEADLINE, Echo, Hub, Lab, Machine, Nsm, Share, Up, Visitor, hopmesh, oldest_hopmesh, peer, ping,
-    wait_until,
+    DEADLINE, Echo, Hub, Internet, Lab, Machine, NatKind, Nsm, Share, Up, Visitor, hopmesh, oldest_hopmesh,
+    peer, ping, wait_until,
 };
 
+use crate::fixture::{Browser, DOMAIN, Member, address};
 use crate::{add_on, await_denied, await_name, await_open, await_output, open, words};
 
 /// Every node serves both ports, and a policy allows one of them.
@@ -22,7 +23,10 @@ use Version::{New, Old};
 
 impl Version {
     fn machine(self, lab: &Lab, name: &str) -> Machine {
-        let machine = lab.machine(name);
+        self.install(lab.machine(name))
+    }
+
+    fn install(self, machine: Machine) -> Machine {
         if let Old = self {
             machine.install(&[], &oldest_hopmesh());
         }
@@ -149,6 +153,75 @@ fn the_add_ons_of_both_versions_work_together() {
         let (agent, _echo) = (Share::start(from, &[], &[]), Echo::start(from, 8000));
         Visitor::adopt(to, open(to, &agent.create(&["echo", "--port", "8000"]))).must_echo();
     }
+}
+
+#[test]
+fn visitors_owners_and_gateways_of_both_versions_work_together() {
+    let mixes = [
+        [Old, New, New],
+        [New, Old, New],
+        [New, New, Old],
+        [New, Old, Old],
+        [Old, New, Old],
+        [Old, Old, New],
+    ];
+    for [visitor, owner, gateway] in mixes {
+        let internet = Internet::new();
+        let [home, easy, hard] = [NatKind::LinuxOpenInput, NatKind::LinuxOpenInput, NatKind::SymRandom]
+            .map(|kind| internet.home(kind));
+        let gateway = gateway.install(internet.public("gateway"));
+        let owner = owner.install(home.machine("owner"));
+        gateway.up();
+        owner.join(&gateway.invite(&[]));
+        let _running = (Share::start(&gateway, &[], &[]), Echo::start(&owner, 8000));
+        await_output(&owner, "record get share/gateway", "gateway");
+        let agent = Share::start(&owner, &[], &[]);
+        let link = agent.create(&["echo", "--port", "8000"]);
+        let friends = [easy.machine("easy"), hard.machine("hard")].map(|machine| visitor.install(machine));
+        let visitors = friends.each_ref().map(|friend| Visitor::adopt(friend, open(friend, &link)));
+        visitors[0].await_output("direct");
+        visitors.iter().for_each(|visitor| drop(visitor.must_echo()));
+    }
+}
+
+/// The gateway is not an admin, so a new owner verifies it, even if it is old.
+#[test]
+fn links_for_browsers_work_between_both_versions() {
+    for [owner, gateway] in [[Old, New], [New, Old]] {
+        let internet = Internet::new();
+        let owner = owner.install(internet.public("owner"));
+        let gateway = gateway.install(internet.public("gateway"));
+        owner.up();
+        gateway.join(&owner.invite(&[]));
+        let [sharing, serving] = [&owner, &gateway].map(Member::start);
+        let _running =
+            (sharing.dns(address(&gateway)), sharing.serve("8080"), serving.install(DOMAIN, 0).ok());
+        sharing.trust(&gateway);
+        let url = sharing.url(&format!("web --port 8080 --https {DOMAIN}"));
+        Browser { machine: &owner, gateway: &gateway, jar: "ana" }.clicks(&url, "port 8080");
+    }
+}
+
+#[test]
+fn an_impostor_gains_nothing_by_being_old() {
+    let internet = Internet::new();
+    let [owner, site] = ["owner", "site"].map(|name| internet.public(name));
+    let impostor = Old.install(internet.public("impostor"));
+    owner.up();
+    impostor.join(&owner.invite(&[]));
+    let [sharing, mut serving] = [&owner, &impostor].map(Member::start);
+    sharing.sign(DOMAIN, 0);
+    sharing.trust(&owner);
+    let _ = serving.install(DOMAIN, 0).ok();
+    let command = format!("web --port 8080 --https {DOMAIN}");
+    let dns = sharing.dns(address(&impostor));
+    sharing.explains(&command, "no certificate that this machine trusts");
+
+    drop(dns);
+    let _dns = sharing.dns(address(&site));
+    serving.agent.kill();
+    let _lying = Share::start(&impostor, &[], &["--public-address", &address(&site).to_string()]);
+    sharing.explains(&command, "does not reach it at the domain's address");
 }
 
 fn pairs<'n>(nodes: &[&'n Node]) -> Vec<(&'n Node, &'n Node)> {

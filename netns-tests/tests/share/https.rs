@@ -26,6 +26,7 @@ fn a_browser_needs_the_link_and_loses_its_connections_when_the_link_ends() {
     let mut gateway = Member::start(&vps);
     let mut owner = Member::start(&laptop);
     let _running = (owner.dns(address(&vps)), owner.serve("8080"), gateway.install(DOMAIN, 0).ok());
+    owner.trust(&vps);
     let url = owner.url(&format!("{WEB} --uses 1"));
     let [ana, ben] = ["ana", "ben"].map(|jar| Browser { machine: &cafe, gateway: &vps, jar });
 
@@ -160,6 +161,36 @@ fn a_stranger_with_many_connections_does_not_block_browsers() {
 }
 
 #[test]
+fn a_member_without_a_trusted_certificate_gets_no_link() {
+    let internet = Internet::new();
+    let [admin, vps, laptop] = ["admin", "vps", "laptop"].map(|name| internet.public(name));
+    admin.up();
+    vps.join(&admin.invite(&[]));
+    laptop.join(&admin.invite(&[]));
+    let [real, mut gateway, owner] = [&admin, &vps, &laptop].map(Member::start);
+    let _running = (owner.dns(address(&vps)), owner.serve("8080"));
+    let named = format!("{WEB} {DOMAIN}");
+    let refusal = "no certificate that this machine trusts";
+    real.sign(DOMAIN, 0);
+    owner.trust(&admin);
+    let _ = gateway.install(DOMAIN, 0).ok();
+    owner.explains(&named, refusal);
+    assert!(laptop.json(&["share", "list"])["shares"][0].is_null(), "an impostor must not get a share");
+
+    // The gateway of a link proves its certificate on each connection. Without that, it does not know the token.
+    owner.trust(&vps);
+    let url = owner.url(&named);
+    let ana = Browser { machine: &admin, gateway: &vps, jar: "ana" };
+    ana.clicks(&url, "port 8080");
+    let _ = gateway.install(DOMAIN, 0).ok();
+    gateway.agent.restart();
+    wait_until("the owner refuses the gateway", DEADLINE, || {
+        laptop.json(&["share", "list"])["shares"][0]["problems"].to_string().find(refusal)
+    });
+    ana.sees(&url, ENDED);
+}
+
+#[test]
 fn each_obstacle_to_https_is_explained() {
     let internet = Internet::new();
     let admin = internet.public("admin");
@@ -189,6 +220,8 @@ fn each_obstacle_to_https_is_explained() {
     let _ = gateway.install(DOMAIN, 0).ok();
     owner.explains(WEB, "is not an admin");
     set_policy(owner.explains(&named, "lacks a rule").split_once("\n\n").unwrap().1);
+    owner.explains(&named, "install ca-certificates");
+    owner.trust(&vps);
     owner.explains(&named, "was not found in the DNS");
     let wrong = owner.dns(address(&admin));
     owner.explains(

@@ -10,6 +10,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName,
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{CertificateError, Error, RootCertStore, ServerConfig};
 
+use crate::greeting::OWNER_ALPN;
 use crate::token::Token;
 
 /// A certificate chain and its key, for one domain.
@@ -19,6 +20,7 @@ pub struct Certificate {
     /// Whether the certificate is valid for all names directly below the domain.
     pub is_wildcard: bool,
     pub(crate) acceptor: TlsAcceptor,
+    pub(crate) owner_acceptor: TlsAcceptor,
     leaf: CertificateDer<'static>,
 }
 
@@ -45,9 +47,19 @@ impl Certificate {
         );
         #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is our only provider")]
         let builder = ServerConfig::builder().with_no_client_auth();
-        let mut config = builder.with_single_cert(chain, key).context(UNUSABLE)?;
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(Self { domain: domain.to_ascii_lowercase(), is_wildcard, acceptor: Arc::new(config).into(), leaf })
+        let config = builder.with_single_cert(chain, key).context(UNUSABLE)?;
+        let acceptor = |protocol: &[u8]| {
+            let mut config = config.clone();
+            config.alpn_protocols = vec![protocol.to_vec()];
+            TlsAcceptor::from(Arc::new(config))
+        };
+        Ok(Self {
+            domain: domain.to_ascii_lowercase(),
+            is_wildcard,
+            acceptor: acceptor(b"http/1.1"),
+            owner_acceptor: acceptor(OWNER_ALPN),
+            leaf,
+        })
     }
 
     /// Whether the certificate has expired.

@@ -73,8 +73,10 @@ fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';')).map(<[u8]>::trim_ascii)
 }
 
+/// A browser ignores leading spaces. It returns the cookie `=NAME=VALUE`, which has no name, as `NAME=VALUE`.
 fn is_ours(cookie: &[u8]) -> bool {
-    cookie.starts_with(COOKIE_NAME.as_bytes())
+    let cookie = cookie.trim_ascii_start();
+    cookie.strip_prefix(b"=").unwrap_or(cookie).trim_ascii_start().starts_with(COOKIE_NAME.as_bytes())
 }
 
 /// A page of the gateway, or a response of the service.
@@ -97,7 +99,7 @@ const PAGE_HEADERS: [(&str, &str); 6] = [
 
 /// Exchanges the link for a cookie. This takes a click, so that chat previews and mail scanners do not count
 /// as uses.
-pub(crate) fn exchange_link(share: Token, request: &Request<Incoming>) -> Reply {
+pub(crate) fn exchange_link<B>(share: Token, request: &Request<B>) -> Reply {
     let old = Cookie::find(request.headers());
     let is_from_our_page = request.headers().get("sec-fetch-site").is_none_or(|site| site == "same-origin");
     let is_click = request.method() == Method::POST && is_from_our_page;

@@ -4,7 +4,8 @@
 //! browser ── HTTPS ──▶ Gateway ══ tunnel, one for each share ══▶ owner ── TCP ──▶ service
 //! ```
 //!
-//! 1. The owner connects to the gateway, sends a [`Secret`], and runs [`serve_tunnel`].
+//! 1. The owner connects to the gateway, verifies its certificate ([`Authorities`]), sends a [`Secret`], and runs
+//!    [`serve_tunnel`].
 //! 2. A browser opens the URL that follows from the secret, and gets a cookie.
 //! 3. The gateway forwards requests with this cookie through the tunnel. The owner admits or refuses each browser.
 //!
@@ -12,12 +13,16 @@
 
 mod certificate;
 mod gateway;
+mod greeting;
 mod http;
 mod limits;
+#[cfg(test)]
+mod tests;
 mod token;
 mod tunnel;
 
 pub use certificate::Certificate;
 pub use gateway::Gateway;
+pub use greeting::{Authorities, receive_secret, send_secret};
 pub use token::Secret;
 pub use tunnel::{Browser, Denial, serve_tunnel};

@@ -2,21 +2,21 @@
 //!
 //! A gateway sees the traffic and can use the service, and any member can announce any domain. So by default
 //! the agent chooses only this machine or an admin. It chooses another member only if the user names a domain
-//! that this member alone announces.
+//! that this member alone announces. Another machine gets the secret of a link only after a `proof` of its certificate.
 
 use std::net::IpAddr;
 use std::rc::Rc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use sdk::{control, printable};
-use share_https::{Browser, Denial, Secret};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use share_https::{Browser, Denial, Secret, send_secret};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 use tokio_util::either::Either;
 
-use super::{DOMAIN_RECORD, Offer, WebLink, serve_owner};
+use super::{DOMAIN_RECORD, Offer, WebLink, proof, serve_owner};
 use crate::agent::Agent;
 use crate::gateway::GATEWAY_RECORD;
 use crate::limits::{HTTPS_PORT, WEB_OFFER_BYTES_MAX, WEB_PORT, WEB_RETRY, WEB_RETRY_MAX, WEB_TIMEOUT};
@@ -41,17 +41,28 @@ pub(crate) async fn create_link(
 ) -> Result<WebLink> {
     ensure!(protocol == Protocol::Tcp, "browsers cannot use a UDP service: leave out --https");
     let Candidate { name, id, domain } = choose(agent, domain).await?;
-    let (_, offer) = connect(agent, &id).await.with_context(|| format!("{name} cannot serve {domain}"))?;
+    let failure = || format!("{name} cannot serve {domain}");
+    let (stream, offer) = connect(agent, &id).await.with_context(failure)?;
     ensure!(offer.domain == domain, "{name} no longer serves {domain}: run this command again");
     let secret = Secret(sdk::random());
-    check_dns(&secret.host(&domain, offer.is_wildcard), &name, &offer.addresses).await?;
-    Ok(WebLink { url: offer.url(secret), gateway: name, gateway_id: id, secret: secret.0 })
+    let host = secret.host(&domain, offer.is_wildcard);
+    let is_remote = id != agent.node.id;
+    let needs_proof = is_remote && offer.has_proof;
+    if needs_proof {
+        proof::demand(&host, stream).await.with_context(failure)?;
+    }
+    let addresses = check_dns(&host, &name, &offer.addresses).await?;
+    // An impostor can pretend to be old. An admin has no need to, because it can issue itself any identity.
+    if is_remote && !offer.has_proof && agent.is_admin(&id).await != Some(true) {
+        proof::check_old_gateway(agent, &id, &host, offer.port, &addresses).await.with_context(failure)?;
+    }
+    Ok(WebLink { url: offer.url(secret), gateway: name, gateway_id: id, secret: secret.0, needs_proof })
 }
 
 /// Checks that a domain points to this machine.
 pub(crate) async fn check_own_domain(agent: &Agent, domain: &str) -> Result<()> {
     let addresses: Vec<_> = agent.public_addresses().iter().map(|address| address.ip()).collect();
-    check_dns(domain, THIS_MACHINE, &addresses).await
+    check_dns(domain, THIS_MACHINE, &addresses).await.map(drop)
 }
 
 async fn choose(agent: &Agent, wanted: Option<&str>) -> Result<Candidate> {
@@ -113,7 +124,8 @@ fn explain_absence(agent: &Agent, wanted: Option<&str>) -> String {
     format!("{reason}. Without --https, visitors use `hopmesh open`")
 }
 
-async fn check_dns(host: &str, machine: &str, addresses: &[IpAddr]) -> Result<()> {
+/// Returns the addresses of `host`, if one of them is among those of the machine.
+async fn check_dns(host: &str, machine: &str, addresses: &[IpAddr]) -> Result<Vec<IpAddr>> {
     let Some(expected) = addresses.first() else {
         bail!(
             "{machine} has no public address: if a router forwards ports to it, set HOPMESH_SHARE_PUBLIC_ADDRESS there"
@@ -131,7 +143,7 @@ async fn check_dns(host: &str, machine: &str, addresses: &[IpAddr]) -> Result<()
         found.iter().any(|address| addresses.contains(address) || address.is_loopback()),
         "{host} points to {actual}, but {machine} has the address {expected}: change the DNS record"
     );
-    Ok(())
+    Ok(found)
 }
 
 /// A connection to another agent, or to this one.
@@ -174,11 +186,17 @@ async fn keep_tunnel(agent: &Rc<Agent>, shared: &Rc<Shared>, link: &WebLink) -> 
     }
 }
 
-async fn register(agent: &Rc<Agent>, link: &WebLink) -> Result<Stream> {
-    let (mut stream, offer) = connect(agent, &link.gateway_id).await?;
-    ensure!(offer.url(Secret(link.secret)) == link.url, "its domain or port has changed: create a new link");
-    stream.write_all(&link.secret).await?;
-    timeout(WEB_TIMEOUT, stream.read_u8()).await??;
+async fn register(agent: &Rc<Agent>, link: &WebLink) -> Result<impl AsyncRead + AsyncWrite + Unpin + use<>> {
+    let (stream, offer) = connect(agent, &link.gateway_id).await?;
+    let secret = Secret(link.secret);
+    ensure!(offer.url(secret) == link.url, "its domain or port has changed: create a new link");
+    let mut stream = if link.needs_proof {
+        ensure!(offer.has_proof, "it no longer proves its certificate: update hopmesh-share there");
+        Either::Left(proof::demand(&secret.host(&offer.domain, offer.is_wildcard), stream).await?)
+    } else {
+        Either::Right(stream)
+    };
+    timeout(WEB_TIMEOUT, send_secret(&mut stream, secret)).await??;
     Ok(stream)
 }
 

@@ -12,7 +12,7 @@ const OWN_ETC: &[&str] = &[
     "--mount",
     "sh",
     "-ec",
-    r#"mount --bind "$2/../etc" /etc; PATH=/etc/bin:$PATH exec "$0" "$@""#,
+    r#"mount --bind "$2/../etc" /etc; unset SSL_CERT_FILE SSL_CERT_DIR; PATH=/etc/bin:$PATH exec "$0" "$@""#,
 ];
 
 /// A machine that runs a node and an agent.
@@ -76,9 +76,20 @@ impl<'m> Member<'m> {
     pub(crate) fn sign(&self, name: &str, days: u32) {
         let script = format!(
             "faketime -f -{days}d openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test \
-             -addext 'subjectAltName=DNS:{name}' -out etc/trusted.pem -keyout etc/key.pem"
+             -addext basicConstraints=CA:FALSE -addext 'subjectAltName=DNS:{name}' \
+             -out etc/trusted.pem -keyout etc/key.pem"
         );
         let _ = shell(self.machine, &script).done(DEADLINE).ok();
+    }
+
+    /// Makes the current certificate of a gateway the only one that this machine trusts.
+    pub(crate) fn trust(&self, gateway: &Machine) {
+        let certificates = self.machine.folder().join("etc/ssl/certs");
+        fs::create_dir_all(&certificates)
+            .and_then(|()| {
+                fs::copy(gateway.folder().join("etc/trusted.pem"), certificates.join("ca-certificates.crt"))
+            })
+            .expect("the gateway must have a certificate");
     }
 
     /// Like [`Member::sign`], and installs it for [`DOMAIN`].
