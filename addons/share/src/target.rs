@@ -51,11 +51,16 @@ impl Shared {
 
 /// Waits for a service that this node may have published only a moment ago, and returns its protocol.
 pub(crate) async fn await_published(node: &Node, name: &str) -> Result<Protocol> {
+    retry(async || Ok(resolve(node, name).await?.1)).await
+}
+
+async fn retry<T>(mut look_up: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + PUBLISH_TIMEOUT;
     loop {
-        match resolve(node, name).await {
-            Err(_) if Instant::now() < deadline => sleep(CHECK_INTERVAL).await,
-            result => return Ok(result?.1),
+        let is_last = Instant::now() >= deadline;
+        match look_up().await {
+            Err(_) if !is_last => sleep(CHECK_INTERVAL).await,
+            result => return result,
         }
     }
 }
@@ -123,5 +128,17 @@ impl Service {
             IpAddr::V4(_) => (visitor, 0).into(),
             IpAddr::V6(_) => (Ipv6Addr::LOCALHOST, 0).into(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_service_may_appear_a_moment_after_it_was_published() {
+        let mut answers = [None, Some(Protocol::Udp)].into_iter();
+        let found = retry(async || answers.next().flatten().context("the service is unknown")).await;
+        assert_eq!(found.unwrap(), Protocol::Udp);
     }
 }

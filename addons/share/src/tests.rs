@@ -4,7 +4,10 @@ use std::net::IpAddr;
 
 use quinn::ConnectionError;
 
-use crate::limits::{PRIVATE_RENDEZVOUS_MAX, RENDEZVOUS_MAX, VISITORS_MAX, VISITS_MAX};
+use crate::limits::{
+    PRIVATE_RENDEZVOUS_MAX, RELAYED_HANDSHAKES_MAX, RENDEZVOUS_MAX, SOURCE_CONNECTIONS_MAX, VISITORS_MAX,
+    VISITS_MAX,
+};
 use crate::link::{Link, derive};
 use crate::location::{Location, Record};
 use crate::message::Message;
@@ -71,6 +74,28 @@ fn one_visitor_can_neither_erase_the_log_nor_connect_without_limit() {
     assert_eq!((visits.len(), visits[0].address), (VISITS_MAX, host(1)));
     let _held: Vec<_> = (0..VISITORS_MAX).map(|_| admit(0, 2).unwrap()).collect();
     assert_eq!(admit(0, 2).err(), Some(Refusal::Busy));
+}
+
+#[test]
+fn a_gateway_that_invents_visitors_blocks_no_other_path() {
+    let entrance = reception::Entrance::default();
+    let [hostile, honest] = [1, 2].map(|number| Some((host(number), 1).into()));
+    let from_one: Vec<_> = (0..255).map_while(|_| entrance.acquire(hostile, host(0))).collect();
+    let from_all: Vec<_> = (1..255).map_while(|number| entrance.acquire(hostile, host(number))).collect();
+    assert_eq!(from_one.len(), SOURCE_CONNECTIONS_MAX);
+    assert_eq!(from_one.len() + from_all.len(), RELAYED_HANDSHAKES_MAX);
+    assert!(entrance.acquire(honest, host(0)).is_some() && entrance.acquire(None, host(0)).is_some());
+}
+
+#[test]
+fn only_a_connected_visitor_counts_as_admitted() {
+    let (_folder, shares) = shares();
+    let shared = shares.add(share()).unwrap();
+    let visit = shares.admit(&shared, [0; 16], host(1), PathKind::Relayed).unwrap();
+    assert!(shares.has_visitor(shared.rendezvous, host(1)));
+    assert!(!shares.has_visitor(shared.rendezvous, host(2)) && !shares.has_visitor([0; 8], host(1)));
+    drop(visit);
+    assert!(!shares.has_visitor(shared.rendezvous, host(1)));
 }
 
 #[test]

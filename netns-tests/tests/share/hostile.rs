@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
+use std::os::unix::fs::MetadataExt;
 
 use netns_tests::{AddOn, DEADLINE, Echo, Internet, Machine, NatKind, Share, Visitor, wait_until};
 
@@ -60,6 +61,23 @@ fn a_link_names_a_members_gateway_only_if_no_admin_has_one() {
 }
 
 #[test]
+fn a_member_cannot_announce_a_gateway_in_the_owners_lan() {
+    let internet = Internet::new();
+    let [admin, member, owner] = internet.anchors(["founder", "mallory", "owner"]);
+    let _gateways =
+        (Share::start(&admin, &[], &[]), Share::start(&member, &[], &["--public-address", "192.168.7.9"]));
+    await_gateway(&owner, &admin);
+    await_gateway(&owner, &member);
+    let capture = owner.capture("udp dst port 7890");
+    let agent = Share::start(&owner, &[], &[]);
+    let _link = agent.create(&WEB);
+    wait_until("the link names the admin", DEADLINE, || {
+        contains_address(&decode(&owner, agent.list()[0]["link"].as_str()?), &admin).then_some(())
+    });
+    assert!(!capture.stop().windows(4).any(|window| window == [192, 168, 7, 9]));
+}
+
+#[test]
 fn a_stopped_link_no_longer_locates_the_owner() {
     let internet = Internet::new();
     let [anchor] = internet.anchors(["anchor"]);
@@ -92,6 +110,26 @@ fn a_stopped_link_no_longer_locates_the_owner() {
     assert!(late.stderr.contains("stopped sharing"), "{late:?}");
 }
 
+/// With an exit, the mesh address is the source of all traffic, and a gateway on the exit reports it.
+#[test]
+fn a_link_never_contains_an_address_of_a_mesh_interface() {
+    let internet = Internet::new();
+    let [anchor, owner] = internet.anchors(["anchor", "owner"]);
+    let script = format!(
+        "ip link add hm-other type veth peer name unused; ip address add {}/32 dev hm-other",
+        owner.underlay4().unwrap()
+    );
+    let _ = owner.run(&["sh", "-ec", &script]).ok();
+    let _gateway = Share::start(&anchor, &[], &[]);
+    await_gateway(&owner, &anchor);
+    let agent = Share::start(&owner, &[], &[]);
+    let _link = agent.create(&WEB);
+    let link = wait_until("the link names the gateway", DEADLINE, || {
+        Some(decode(&owner, agent.list()[0]["link"].as_str()?)).filter(|link| contains_address(link, &anchor))
+    });
+    assert!(!contains_address(&link, &owner));
+}
+
 #[test]
 fn the_agent_follows_a_node_that_has_disabled_the_dht() {
     let internet = Internet::new();
@@ -117,4 +155,18 @@ fn root_does_not_follow_a_symlink_of_the_agents_user() {
     std::os::unix::fs::lchown(&link, Some(65_534), Some(65_534)).unwrap();
     let done = machine.hopmesh(&["share", "certificate", "--remove"]);
     assert!(done.stderr.contains("cannot write") && target.read_dir().unwrap().count() == 0, "{done:?}");
+}
+
+/// The agent's user could take over a child process that has its ID, and so get root's terminal.
+#[test]
+fn root_writes_the_certificate_as_the_agents_user_without_a_shell() {
+    let internet = Internet::new();
+    let machine = internet.public("gateway");
+    let directory = machine.state_dir().join("share");
+    std::fs::create_dir_all(&directory).unwrap();
+    std::os::unix::fs::chown(&directory, Some(65_534), Some(65_534)).unwrap();
+    let without_shell =
+        ["unshare", "--mount", "sh", "-ec", r#"mount --bind /dev/null /bin/sh; exec "$0" "$@""#];
+    let _ = machine.launch(&without_shell, &["share", "certificate", "--remove"], None).done(DEADLINE).ok();
+    assert_eq!(directory.join("certificate").metadata().unwrap().uid(), 65_534);
 }

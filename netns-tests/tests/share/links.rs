@@ -155,6 +155,7 @@ fn mistakes_are_explained() {
     assert_rejected(&friend, &link[..link.len() - 8], "incomplete");
     assert_rejected(&friend, &owner.invite(&[]), "hopmesh join");
     assert_fails(owner.hopmesh(&["share", "nothing"]), "does not publish");
+    assert_fails(owner.hopmesh(&["share", "3000"]), "hopmesh share app --port 3000");
     assert_fails(owner.hopmesh(&["share", "stop", "nothing"]), "not shared");
 
     let [folder, state] =

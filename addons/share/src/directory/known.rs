@@ -139,3 +139,23 @@ fn normalise(title: &str) -> String {
     let letters = title.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
     if letters.is_empty() { title.to_owned() } else { letters }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With the same `--state-dir`, `open` and `find` waited forever for the lock of a running node.
+    #[test]
+    fn an_update_leaves_the_state_directory_unlocked() {
+        let folder = tempfile::tempdir().unwrap();
+        let is_free = |path: &Path| File::open(path).unwrap().try_lock().is_ok();
+        let check = |_: &mut Known| assert!(is_free(folder.path()) && !is_free(&folder.path().join(LOCK)));
+        Known::default().update_in(folder.path(), check).unwrap();
+    }
+
+    #[test]
+    fn titles_with_only_symbols_stay_distinct() {
+        assert_eq!(normalise("Chess, for Beginners!"), normalise("chess for beginners"));
+        assert_ne!(normalise("♞"), normalise("♜"));
+    }
+}
