@@ -27,8 +27,8 @@ use crate::link::Links;
 use crate::message::Call;
 use crate::policy::Policy;
 use crate::registry::Registry;
-use crate::search::RoundRobin;
 use crate::report::report;
+use crate::search::RoundRobin;
 use crate::table::{Output, Table};
 
 /// No part refers to this struct. Each receives only the parts that it uses.

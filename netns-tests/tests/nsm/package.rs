@@ -76,9 +76,7 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     );
 
     make_permanent(&ada);
-    let addresses = list(&ada)["wires"][0]["addresses"].clone();
-    ada.reboot();
-    check_permanent(&ada, &addresses);
+    reboot_and_close(&mut ada);
 
     // These agents run outside any unit. The exit's agent has an interface and rules on the host, and enables
     // forwarding there.
@@ -153,10 +151,12 @@ fn make_permanent(ada: &Booted) {
     ada.shell("systemctl disable hopmesh-nsm@home");
 }
 
-/// Checks that both have returned, and closes the wire. The offer remains for the purge.
-fn check_permanent(ada: &Booted, addresses: &Value) {
+/// Checks that both return after a reboot, and closes the wire. The offer remains for the purge.
+fn reboot_and_close(ada: &mut Booted) {
+    let addresses = list(ada)["wires"][0]["addresses"].clone();
+    ada.reboot();
     wait_until("both have returned", 2 * DEADLINE, || (states(ada) == ["up", "up"]).then_some(()));
-    assert_eq!(&list(ada)["wires"][0]["addresses"], addresses);
+    assert_eq!(list(ada)["wires"][0]["addresses"], addresses);
     ada.shell("ip netns exec app bash -c 'exec <>/dev/tcp/172.20.0.1/7'");
     assert_eq!(list(ada)["services"][1]["labels"]["k"], LABEL);
     print!("{}", ada.shell("hopmesh wire list"));

@@ -1,5 +1,6 @@
 //! `hopmesh wire connect`.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
@@ -87,10 +88,10 @@ impl Connect {
     fn enter(&self, options: &Options, namespace: &Namespace) -> Result<(String, Entry)> {
         let directory = File::open(agent::directory(options)?)?;
         directory.lock()?;
-        let running = Agent::all(options);
+        let running: BTreeSet<_> = Agent::all(options).into_iter().map(|agent| agent.id).collect();
         let derived = (0..=running.len()).map(|number| self.derive_id(options, namespace, number));
         let mut free = permanent::own_id().into_iter().chain(derived);
-        let id = free.find(|id| running.iter().all(|agent| agent.id != *id)).unwrap_or_else(crate::new_id);
+        let id = free.find(|id| !running.contains(id)).unwrap_or_else(crate::new_id);
         Ok((id.clone(), self.agent(id).enter(options)?))
     }
 
