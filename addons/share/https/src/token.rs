@@ -35,7 +35,10 @@ impl Secret {
 
 impl Token {
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        u128::from_str_radix(text, 16).ok().map(|number| Self(number.to_be_bytes()))
+        // The parser of numbers also accepts a sign, and any number of leading zeros.
+        let number =
+            u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32 && !text.starts_with('+'))?;
+        Some(Self(number.to_be_bytes()))
     }
 
     pub(crate) fn host(self, domain: &str, is_wildcard: bool) -> String {
