@@ -18,6 +18,7 @@ use crate::location::{Location, is_in_mesh, public_ips};
 use crate::message::RendezvousId;
 use crate::network::{Bootstrap, Network};
 use crate::registration::{self, Registrations};
+use crate::report::report;
 use crate::shares::{Share, Shared, Shares};
 use crate::web::{self, Web};
 use crate::{PROGRAM, commands, directory, gateway, reception, rendezvous};
@@ -72,6 +73,7 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
         spawn_local(rendezvous::run(agent.clone()));
         let own = agent.clone();
         let answer = async move |request, caller| commands::answer(&own, request, caller).await;
+        let reporter = agent.clone();
         tokio::select! {
             failure = reception::run(agent) => failure,
             failure = gateway => failure?,
@@ -80,6 +82,7 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
             failure = agent.node.replaced() => failure,
             never = agent.shares.keep_saved() => never,
             never = sdk::control::serve(&socket, answer) => never,
+            never = sdk::report::serve(options, PROGRAM, move || report(&reporter)) => never,
         }
     })
     .await;

@@ -159,7 +159,7 @@ fn stop(agent: &Agent, name: &str) -> Result<Vec<String>> {
     Ok(named.iter().map(|shared| shared.share.id()).collect())
 }
 
-fn summarize(agent: &Agent, shared: &Shared) -> Summary {
+pub(crate) fn summarize(agent: &Agent, shared: &Shared) -> Summary {
     let share = &shared.share;
     let history = shared.history.borrow();
     let link = agent.link(&shared.share);

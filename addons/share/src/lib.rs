@@ -14,6 +14,8 @@ mod cli;
 mod commands;
 mod directory;
 mod finder;
+#[doc(hidden)]
+pub mod fuzz;
 mod gateway;
 mod limits;
 mod link;
@@ -24,6 +26,7 @@ mod quic;
 mod reception;
 mod registration;
 mod rendezvous;
+mod report;
 mod responder;
 mod search;
 mod shares;

@@ -12,6 +12,8 @@
 //! The gateway stores nothing about shares or browsers, and never opens a connection.
 
 mod certificate;
+#[doc(hidden)]
+pub mod fuzz;
 mod gateway;
 mod greeting;
 mod http;
