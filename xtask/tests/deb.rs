@@ -1,5 +1,6 @@
 //! Checks the Debian package with Debian's own tools. If they are missing, the tests fail only in CI.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -58,6 +59,31 @@ fn dpkg_deb(arguments: &[&str], package: &Path) -> String {
     let done = Command::new("dpkg-deb").args(arguments).arg(package).output().expect("dpkg-deb is installed");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     String::from_utf8_lossy(&done.stdout).into_owned()
+}
+
+/// The folder with the content of a package.
+fn tree(package: &Path) -> PathBuf {
+    package.with_file_name(dpkg_deb(&["--show", "--showformat=${Package}"], package))
+}
+
+fn entries(folder: &Path) -> Vec<PathBuf> {
+    let entries = folder.read_dir().expect("the folder exists");
+    entries.map(|entry| entry.expect("the folder is readable").path()).collect()
+}
+
+#[test]
+fn each_program_has_a_manual_page_and_no_page_is_in_two_packages() {
+    let mut pages = BTreeSet::new();
+    for tree in packages().iter().map(|package| tree(package)) {
+        for page in entries(&tree.join("usr/share/man")).iter().flat_map(|section| entries(section)) {
+            let name = page.file_name().expect("a page has a name").display().to_string();
+            assert!(pages.insert(name), "{page:?} is also in another package");
+        }
+        for program in entries(&tree.join("usr/bin")) {
+            let name = program.file_name().expect("a program has a name").display();
+            assert!([1, 8].iter().any(|section| pages.contains(&format!("{name}.{section}.gz"))), "{name}");
+        }
+    }
 }
 
 #[test]
@@ -119,10 +145,8 @@ fn the_package_contains_all_required_files() {
 
 #[test]
 fn the_scripts_start_nothing() {
-    let tree =
-        |package: &PathBuf| package.with_file_name(dpkg_deb(&["--show", "--showformat=${Package}"], package));
     let scripts = |tree: PathBuf| ["postinst", "prerm", "postrm"].map(|name| tree.join("DEBIAN").join(name));
-    for script in packages().iter().map(tree).flat_map(scripts) {
+    for script in packages().iter().map(|package| tree(package)).flat_map(scripts) {
         let text = fs::read_to_string(&script).expect("the package contains the script");
         // A removal needs this socket for a moment, to stop the containers.
         let text = text.replace("systemctl start hopmesh-work-podman.socket", "");
@@ -153,14 +177,8 @@ fn the_units_have_a_low_exposure_score() {
     // The threshold in tenths. `systemd-analyze` fails above it.
     let words = ["security", "--offline=true", "--no-pager", "--threshold=20"];
     let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let entries = |folder: PathBuf| {
-        folder
-            .read_dir()
-            .expect("the folder exists")
-            .map(|entry| entry.expect("the folder is readable").path())
-    };
-    let owners = entries(checkout.join("addons")).filter(|path| path.is_dir()).chain([checkout]);
-    let files = owners.flat_map(|owner| entries(owner.join("systemd")));
+    let owners = entries(&checkout.join("addons")).into_iter().filter(|path| path.is_dir()).chain([checkout]);
+    let files = owners.flat_map(|owner| entries(&owner.join("systemd")));
     let need_root = [
         "hopmesh-resolver@.service",
         "hopmesh-wire-helper.service",
@@ -215,12 +233,10 @@ fn each_shell_takes_its_completions() {
 
 #[test]
 fn every_manual_page_renders_without_a_warning() {
-    let Some(package) = package() else { return };
-    let manual = package.with_file_name("hopmesh").join("usr/share/man");
-    let read = |section| fs::read_dir(manual.join(section)).expect("the package has manual pages");
-    let pages = read("man1").chain(read("man8"));
+    let sections = packages().iter().flat_map(|package| entries(&tree(package).join("usr/share/man")));
+    let pages = sections.flat_map(|section| entries(&section));
     let arguments = ["--warnings=w", "--local-file", "--troff-device=utf8", "--ditroff"];
-    for page in pages.map(|entry| entry.expect("the folder is readable").path()) {
+    for page in pages {
         let Some((succeeded, printed)) = run_if_installed("man", &arguments, &page) else { return };
         let warned = printed.lines().find(|line| line.contains("warning") || line.contains("error"));
         assert!(succeeded && warned.is_none(), "{}: {warned:?}", page.display());

@@ -55,6 +55,8 @@ pub(super) fn all(build: &Build) -> Result<(), Failure> {
     if package.is_add_on() {
         package.files().iter().try_for_each(|(from, to)| copy(build, from, to))?;
         package.pages().try_for_each(|page| pages(build, &page))?;
+        let programs = build.programs().into_iter().map(|(program, _)| Command::new(program));
+        manual(build, programs, "--manual")?;
     } else {
         node_files(build)?;
     }
@@ -75,7 +77,7 @@ fn node_files(build: &Build) -> Result<(), Failure> {
     }
     copy(build, "packaging/hopmeshd.8", DAEMON_MANUAL)?;
     compress(&build.tree.join(DAEMON_MANUAL))?;
-    manual(build)
+    manual(build, [build.hopmesh()], "man")
 }
 
 /// Installs a page of the repository, or all pages below a folder.
@@ -115,10 +117,13 @@ fn program(build: &Build, from: &Path, to: &str) -> Result<(), Failure> {
     set_mode(&path, 0o755)
 }
 
-fn manual(build: &Build) -> Result<(), Failure> {
+/// Installs the manual pages that each program writes when it gets `request` and a folder.
+fn manual(build: &Build, programs: impl IntoIterator<Item = Command>, request: &str) -> Result<(), Failure> {
     let folder = build.tree.join(MANUAL);
     fs::create_dir_all(&folder).map_err(|error| unusable(&folder, &error))?;
-    run(build.hopmesh().arg("man").arg(&folder).stdout(Stdio::null()))?;
+    for mut program in programs {
+        run(program.arg(request).arg(&folder).stdout(Stdio::null()))?;
+    }
     for entry in entries(&folder)? {
         set_mode(&entry.path(), 0o644)?;
         compress(&entry.path())?;
