@@ -57,7 +57,7 @@ use crate::net::Network;
 use exchange::exchange;
 use upstreams::SettingsCache;
 
-pub(super) use exchange::is_upstream_failure;
+pub(super) use exchange::{fits, is_upstream_failure};
 pub(super) use foreign::may_leave;
 
 /// Which sources we forward for, and to which upstreams. Clones share their state, which survives a restart of the

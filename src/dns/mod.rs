@@ -61,6 +61,8 @@ mod authority;
 mod counters;
 mod domain;
 mod forward;
+#[doc(hidden)]
+pub mod fuzz;
 mod limits;
 pub(crate) mod local_servers;
 mod message;
@@ -70,7 +72,6 @@ mod rules;
 mod server;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
 pub(crate) mod world;
 
 use std::collections::BTreeSet;

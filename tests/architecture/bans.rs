@@ -32,10 +32,8 @@ const BANNED: [&str; 16] = [
 ];
 
 /// Folders in which code other than tests may disable the bans, with the maximum number of places and the reason.
-const LIFTED: [(&str, usize, &str); 2] = [
-    ("tests/sim/src", 1, "virtual time counts from an instant that does not matter"),
-    ("tests/fuzz/bodies/src", 1, "records that are no leases are held from any instant on"),
-];
+const LIFTED: [(&str, usize, &str); 1] =
+    [("tests/sim/src", 1, "virtual time counts from an instant that does not matter")];
 
 fn wrong_bans(bans: &toml::Table) -> Vec<String> {
     let mut wrong = Vec::new();
@@ -120,7 +118,7 @@ fn begins_module(lines: &[&str]) -> bool {
 }
 
 pub(crate) fn is_test(path: &Path) -> bool {
-    // The simulator and the bodies of the fuzz targets are in the folder `tests`, but obey the bans.
+    // The simulator is in the folder `tests`, but obeys the bans.
     let path = path.strip_prefix("tests").unwrap_or(path);
     path.components()
         .any(|part| ["tests", "tests.rs", "benches", "examples"].iter().any(|name| part.as_os_str() == *name))

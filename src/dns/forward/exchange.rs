@@ -79,7 +79,7 @@ async fn by_tcp(network: &Network, upstream: SocketAddr, query: &[u8]) -> io::Re
 }
 
 /// Whether a response matches the query in id, name, type and class. Upstreams may change the case of the name.
-fn fits(query: &[u8], end: usize, answer: &[u8]) -> bool {
+pub(in crate::dns) fn fits(query: &[u8], end: usize, answer: &[u8]) -> bool {
     const RESPONSE: u8 = 0x80;
     const OPCODE: u8 = 0x78;
     let Some(answer) = answer.get(..end) else { return false };

@@ -7,6 +7,8 @@
 //! After a change to the files in `proto`, run `UPDATE=1 cargo test -p hopmesh-nsm-protocol`.
 
 mod authority;
+#[doc(hidden)]
+pub mod fuzz;
 #[expect(
     clippy::too_many_lines,
     clippy::allow_attributes,

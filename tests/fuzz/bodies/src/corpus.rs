@@ -73,6 +73,10 @@ pub fn corpus() -> Vec<Seed> {
         superpackets,
         states(),
         crate::access::seeds(),
+        crate::addons::seeds(),
+        crate::krpc::seeds(),
+        crate::standard::seeds(),
+        crate::switch::seeds(),
     ]
     .concat()
 }

@@ -5,18 +5,25 @@
 //! corpus and damaged variants of it (`tests/replay.rs`). A parser must not panic. In most cases, accepted input must
 //! also encode back to the same bytes, so that nothing has two encodings. Joining and splitting packets must undo each
 //! other.
+//!
+//! If a parser is private, its function is in a hidden module `fuzz` of its own crate, and only its corpus is here.
 
 mod access;
+mod addons;
 mod address_record;
 pub mod corpus;
 mod credential;
 mod datagram;
+mod krpc;
 mod merge;
 mod message;
 mod packet;
 mod plain;
 mod record;
 mod split;
+mod standard;
+mod steps;
+mod switch;
 mod text;
 pub mod world;
 
@@ -27,7 +34,7 @@ mod state;
 pub type Body = fn(&[u8]) -> bool;
 
 /// All targets. The name is that of the file in `tests/fuzz/fuzz_targets` and of the folder in `tests/fuzz/corpus`.
-pub const TARGETS: [(&str, Body); 19] = [
+pub const TARGETS: &[(&str, Body)] = &[
     ("bep5", address_record::bep5),
     ("chain", credential::chain),
     ("claims", credential::claims),
@@ -35,18 +42,25 @@ pub const TARGETS: [(&str, Body); 19] = [
     ("content", record::content),
     ("control", message::control),
     ("datagram", datagram::datagram),
+    ("dns", hopmesh::dns::fuzz::message),
     ("enrolment", message::enrolment),
     ("filter", access::filter),
     ("handshake", message::handshake),
     ("address_record", address_record::address_record),
     ("invite", text::invite),
+    ("krpc", krpc::krpc),
     ("merge", merge::merge),
     ("name", text::name),
+    ("nsm", nsm::fuzz::message),
     ("packet", packet::packet),
     ("policy", access::document),
     ("record", record::record),
+    ("share", share::fuzz::input),
     ("split", split::split),
     ("state", state::state),
+    ("stun", standard::stun),
+    ("switch", switch::switch),
+    ("token", addons::token),
 ];
 
 /// Returns the function of a target.

@@ -73,7 +73,6 @@ fn registry() -> Registry {
     for (chain, key) in [(world::admin_chain(), world::admin()), (world::member_chain(), world::member())] {
         let content = Content::Member { chain, candidates: vec![] };
         let record = content.sign(2, world::NOT_BEFORE_S, &key, None).expect("a plain record is short");
-        #[expect(clippy::disallowed_methods, reason = "these records are no leases and know no time")]
         let now = std::time::Instant::now();
         let _ = registry.insert(record, std::time::Duration::ZERO, now);
     }

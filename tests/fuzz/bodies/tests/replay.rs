@@ -3,7 +3,6 @@
 //! After a change to the formats, run `HOPMESH_WRITE_CORPUS=1 cargo test -p hopmesh-fuzz-bodies`. Inputs found by a
 //! fuzzer stay next to the generated ones and are tested in the same way.
 
-#![expect(clippy::disallowed_methods, reason = "a test reads its inputs from files")]
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
 use fuzz_bodies::corpus::corpus;
@@ -64,7 +63,7 @@ fn every_body_has_a_target_and_a_corpus() {
 
 #[test]
 fn the_corpus_and_its_damaged_variants_keep_the_invariants() {
-    for (target, body) in TARGETS {
+    for &(target, body) in TARGETS {
         for name in names_in(&format!("corpus/{target}")) {
             let what = format!("{target}/{name}");
             let bytes = std::fs::read(fuzz().join("corpus").join(target).join(&name)).unwrap();
