@@ -1,5 +1,6 @@
 //! Clients of the daemon's API: other programs, `doctor` and the live displays.
 
+mod add_ons;
 mod api;
 mod doctor;
 mod hints;

@@ -72,6 +72,11 @@ fn each_shell_completes_commands_machines_and_services() {
         terminal.complete("--state-dir s ping la", "ping laptop ");
         terminal.complete("--state-dir=s services resolve ph", "resolve photos ");
         terminal.complete("policy set rul", "set rules.toml ");
+        terminal.complete("topi", "topic ");
+        terminal.complete("hub tok", "hub token ");
+        terminal.complete("--network lab share cert", "share certificate ");
+        terminal.complete("wire connect office --foregr", "office --foreground ");
+        terminal.complete("open --state-dir rul", "--state-dir rules.toml ");
         let screen = terminal.complete("--state-dir none why la", "why la");
         assert!(!screen.contains("daemon"), "{shell} must be silent without a node:\n{screen}");
     }

@@ -136,6 +136,7 @@ fn the_hub_is_installed_runs_and_is_purged() {
     ada.reboot();
     let retained = ada.shell("runuser -u nobody -- hopmesh topic subscribe 'garden/#' --count 1");
     assert!(retained.contains("21.5"), "{retained}");
+    the_node_reports_on_the_hub(&ada);
     the_hub_outlives_the_node_and_knows_local_users(&ada);
 
     let _command = ada
@@ -147,6 +148,15 @@ fn the_hub_is_installed_runs_and_is_purged() {
         });
     ada.shell("apt-get purge --yes hopmesh-hub && systemctl stop hopmesh@home");
     only_the_user_is_left(&ada, &before, "hopmesh-hub");
+}
+
+/// The node and the hub run as different users, each in its sandbox.
+fn the_node_reports_on_the_hub(machine: &Booted) {
+    assert!(machine.shell("hopmesh metrics").contains("\nhopmesh_hub_topics_retained 1\n"));
+    machine.shell("systemctl stop hopmesh-hub@home");
+    assert!(machine.shell("hopmesh metrics").contains("\nhopmesh_add_on_up{program=\"hub\"} 0\n"));
+    assert!(machine.shell("hopmesh status").contains("! hub: the service is enabled, but not running"));
+    machine.shell("systemctl start hopmesh-hub@home");
 }
 
 fn the_hub_outlives_the_node_and_knows_local_users(machine: &Booted) {
