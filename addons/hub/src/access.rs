@@ -25,6 +25,8 @@ pub(crate) enum Subject {
         /// `node:ID` or `guest:NAME@ID`.
         owner: String,
     },
+    /// A device on the LAN, with the grants of its own rules.
+    Device { name: String, grants: Grants },
     /// The hub of the node with this ID.
     Hub(String),
 }
@@ -34,9 +36,15 @@ impl Subject {
     pub(crate) fn owner(&self) -> String {
         match self {
             Self::User(uid) => format!("uid:{uid}"),
+            Self::Device { name, .. } => device_owner(name),
             Self::Machine { owner, .. } | Self::Hub(owner) => owner.clone(),
         }
     }
+}
+
+/// The [`Subject::owner`] of a device.
+pub(crate) fn device_owner(name: &str) -> String {
+    format!("device:{name}")
 }
 
 pub(crate) struct Access {
@@ -68,6 +76,7 @@ impl Access {
             Subject::User(user) => self.select("", |uid| uid == *user).await,
             Subject::Hub(node) => self.select(node, |_| true).await,
             // Other hubs would refuse anything beyond this machine's own grants.
+            Subject::Device { grants, .. } => Ok(grants.within(&self.select("", |_| true).await?)),
             Subject::Machine { address, .. } => {
                 Ok(self.select(address, |_| false).await?.within(&self.select("", |_| true).await?))
             }

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::rc::Rc;
 
+use bytes::BytesMut;
 use futures_util::{SinkExt, TryStreamExt};
-use hub_engine::{Bytes, Identity, MESSAGE_MAX};
-use hyper::header::{HeaderValue, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
-use hyper::{StatusCode, Uri};
+use hub_engine::{Bytes, Identity, MESSAGE_MAX, Report};
+use hyper::header::{HOST, HeaderValue, ORIGIN, SEC_WEBSOCKET_PROTOCOL, USER_AGENT};
+use hyper::{HeaderMap, StatusCode, Uri};
 use sdk::{Permit, Quota};
 use serde::{Deserialize, Serialize};
 use socket2::{SockRef, TcpKeepalive};
@@ -17,14 +18,20 @@ use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request, Response};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{self, Message};
-use tokio_util::codec::{BytesCodec, Framed};
+use tokio_util::codec::{BytesCodec, Framed, FramedParts};
 
 use crate::access::{Access, Subject};
 use crate::limits::{
-    CLIENT_CONNECTIONS_MAX, CLIENT_KEEPALIVE, CLIENT_KEEPALIVE_RETRIES, HANDSHAKE_TIMEOUT, WEBSOCKET_BUFFER,
+    CLIENT_CONNECTIONS_MAX, CLIENT_KEEPALIVE, CLIENT_KEEPALIVE_RETRIES, HANDSHAKE_TIMEOUT, NAME_MAX,
+    WEBSOCKET_BUFFER,
 };
 use crate::names::Names;
+use crate::reports::Reports;
 use crate::runner::Engines;
+use crate::settings::Settings;
+
+/// The subprotocols of MQTT over WebSocket: that of 3.1.1 and 5, and that of 3.1.
+const MQTT_PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 
 /// The engine that a WebSocket is for.
 enum Route {
@@ -48,6 +55,38 @@ pub(crate) enum Refusal {
     Origin,
     #[error("a program with this name is already connected: give each program its own token")]
     NameInUse,
+    #[error("a WebSocket message is larger than the size limit: for MQTT, raise HOPMESH_HUB_SIZE_LIMIT")]
+    TooLarge,
+    #[error("too many devices are logging in at once: they will try again")]
+    Logins,
+    #[error(
+        "the TLS handshake has failed: give the device the certificate from `hopmesh hub device add NAME`"
+    )]
+    Tls,
+    #[error("the first packet is no MQTT CONNECT: check the device's port and its setting for TLS")]
+    NotMqtt,
+    #[error("there is no device with this user name: add it with `hopmesh hub device add NAME`")]
+    UnknownDevice,
+    #[error("the password is wrong: get a new one with `hopmesh hub device add NAME --new-password`")]
+    Password,
+    #[error("the device was added with --tls: connect it to the port for TLS")]
+    NeedsTls,
+}
+
+impl Refusal {
+    /// Whether anybody on the LAN, or any web page, can cause it. That is no reason for a warning.
+    fn is_anonymous(self) -> bool {
+        matches!(
+            self,
+            Self::Unidentified
+                | Self::Token
+                | Self::Origin
+                | Self::Logins
+                | Self::Tls
+                | Self::NotMqtt
+                | Self::UnknownDevice
+        )
+    }
 }
 
 /// Admits programs, and hands their connections to an engine.
@@ -55,6 +94,9 @@ pub(crate) struct Clients {
     access: Rc<Access>,
     engines: Rc<Engines>,
     names: Rc<Names>,
+    reports: Rc<Reports>,
+    /// The size of a WebSocket message, in bytes.
+    message_max: usize,
     /// The origins of the web pages that may connect, besides local ones.
     origins: Vec<String>,
     /// The open connections, by [`Subject::owner`].
@@ -68,22 +110,39 @@ impl Clients {
         access: Rc<Access>,
         engines: Rc<Engines>,
         names: Rc<Names>,
-        origins: &[String],
+        reports: Rc<Reports>,
+        settings: &Settings,
     ) -> Self {
-        let connections = Quota::new(CLIENT_CONNECTIONS_MAX);
-        Self { access, engines, names, origins: origins.to_vec(), connections, refusals: RefCell::default() }
+        Self {
+            access,
+            engines,
+            names,
+            reports,
+            // A client may put several packets into one message.
+            message_max: settings.broker().size_limit + MESSAGE_MAX,
+            origins: settings.origins.clone(),
+            connections: Quota::new(CLIENT_CONNECTIONS_MAX),
+            refusals: RefCell::default(),
+        }
     }
 
     /// Serves a connection to the MQTT port.
     pub(crate) async fn accept_mqtt(&self, stream: TcpStream) {
         if let Some((subject, _permit)) = self.admit(&stream).await {
-            self.serve_mqtt(&subject, stream).await;
+            self.serve_mqtt(&subject, stream, BytesMut::new()).await;
         }
     }
 
-    /// Serves an MQTT client that has already been identified.
-    pub(crate) async fn serve_mqtt(&self, subject: &Subject, stream: impl AsyncRead + AsyncWrite) {
-        let socket = Framed::new(stream, BytesCodec::new());
+    /// Serves an MQTT client that has already been identified. `read` has the bytes that were taken from the stream.
+    pub(crate) async fn serve_mqtt(
+        &self,
+        subject: &Subject,
+        stream: impl AsyncRead + AsyncWrite,
+        read: BytesMut,
+    ) {
+        let mut parts = FramedParts::new::<Bytes>(stream, BytesCodec::new());
+        parts.read_buf = read;
+        let socket = Framed::from_parts(parts);
         self.engines.topics.serve(Identity::Program(subject.owner()), subject, socket).await;
     }
 
@@ -97,21 +156,26 @@ impl Clients {
         }
         let mut chosen = None;
         let check = |request: &Request, mut response: Response| {
-            let route = chosen.insert(self.route(request).map_err(|refusal| self.refuse(refusal))?);
-            if matches!(route, Route::Topics) && request.headers().contains_key(SEC_WEBSOCKET_PROTOCOL) {
-                response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("mqtt"));
+            chosen = Some(self.route(request).map_err(|refusal| self.forbid(refusal, &subject, request))?);
+            if let Some(protocol) = mqtt_protocol(request.headers()) {
+                response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));
             }
             Ok(response)
         };
         let config = WebSocketConfig::default()
             .read_buffer_size(WEBSOCKET_BUFFER)
             .write_buffer_size(WEBSOCKET_BUFFER)
-            .max_frame_size(Some(MESSAGE_MAX))
-            .max_message_size(Some(MESSAGE_MAX));
+            .max_frame_size(Some(self.message_max))
+            .max_message_size(Some(self.message_max));
         let handshake = tokio_tungstenite::accept_hdr_async_with_config(stream, check, Some(config));
         let Ok(Ok(socket)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await else { return };
         let socket = socket
             .with(|message: Bytes| ready(Ok::<_, tungstenite::Error>(Message::Binary(message))))
+            .inspect_err(|error| {
+                if matches!(error, tungstenite::Error::Capacity(_)) {
+                    self.refuse(Refusal::TooLarge, &client_of(&subject), error.to_string());
+                }
+            })
             .try_filter(|message| ready(message.is_binary() || message.is_text()));
         let Engines { topics, channels } = &*self.engines;
         match chosen {
@@ -122,24 +186,30 @@ impl Clients {
     }
 
     async fn admit(&self, stream: &TcpStream) -> Option<(Subject, Permit)> {
-        let keepalive = TcpKeepalive::new().with_time(CLIENT_KEEPALIVE).with_interval(CLIENT_KEEPALIVE);
-        SockRef::from(stream).set_tcp_keepalive(&keepalive.with_retries(CLIENT_KEEPALIVE_RETRIES)).ok()?;
-        let subject =
-            self.access.identify(stream).await.inspect_err(|_| self.count(Refusal::Unidentified)).ok()?;
-        let Some(permit) = self.connections.acquire(subject.owner()) else {
-            self.count(Refusal::Quota);
+        keep_alive(stream).ok()?;
+        let Ok(subject) = self.access.identify(stream).await else {
+            let source = stream.peer_addr().map(|source| format!("from {}", source.ip()));
+            self.refuse(Refusal::Unidentified, "a client", source.unwrap_or_default());
             return None;
         };
-        Some((subject, permit))
+        self.acquire(&subject).map(|permit| (subject, permit))
+    }
+
+    /// Counts a connection towards the limit of its owner.
+    pub(crate) fn acquire(&self, subject: &Subject) -> Option<Permit> {
+        let permit = self.connections.acquire(subject.owner());
+        if permit.is_none() {
+            self.refuse(Refusal::Quota, &client_of(subject), String::new());
+        }
+        permit
     }
 
     fn route(&self, request: &Request) -> Result<Route, Refusal> {
-        // Only browsers send the header, and pages cannot change it.
         let is_from = |allowed: &[String]| {
-            request.headers().get(ORIGIN).is_none_or(|origin| is_allowed(origin.as_bytes(), allowed))
+            page_origin(request.headers()).is_none_or(|origin| is_allowed(origin.as_bytes(), allowed))
         };
         let path = request.uri().path().trim_matches('/');
-        if matches!(path, "" | "mqtt") {
+        if matches!(path, "" | "mqtt") || mqtt_protocol(request.headers()).is_some() {
             return is_from(&self.origins).then_some(Route::Topics).ok_or(Refusal::Origin);
         }
         let (name, origins) = self.names.authenticate(path).ok_or(Refusal::Token)?;
@@ -152,16 +222,50 @@ impl Clients {
         Ok(Route::Channels { name })
     }
 
-    fn refuse(&self, refusal: Refusal) -> ErrorResponse {
-        self.count(refusal);
+    fn forbid(&self, refusal: Refusal, subject: &Subject, request: &Request) -> ErrorResponse {
+        let origin = page_origin(request.headers()).map(|origin| format!("origin {origin:?}"));
+        self.refuse(refusal, &client_of(subject), sdk::abbreviate(&origin.unwrap_or_default(), NAME_MAX));
         let mut response = ErrorResponse::new(Some(format!("{refusal}\n")));
         *response.status_mut() = StatusCode::FORBIDDEN;
         response
     }
 
-    fn count(&self, refusal: Refusal) {
+    /// Counts and logs a refusal. A stranger must not be able to choose `client`.
+    pub(crate) fn refuse(&self, refusal: Refusal, client: &str, detail: String) {
+        self.count(refusal);
+        let text = format!("refused {client}: {refusal}");
+        self.reports.add(Report { text, detail, is_problem: !refusal.is_anonymous() });
+    }
+
+    pub(crate) fn count(&self, refusal: Refusal) {
         *self.refusals.borrow_mut().entry(refusal).or_default() += 1;
     }
+}
+
+/// Makes the kernel notice a client that has vanished.
+pub(crate) fn keep_alive(stream: &TcpStream) -> std::io::Result<()> {
+    let keepalive = TcpKeepalive::new().with_time(CLIENT_KEEPALIVE).with_interval(CLIENT_KEEPALIVE);
+    SockRef::from(stream).set_tcp_keepalive(&keepalive.with_retries(CLIENT_KEEPALIVE_RETRIES))
+}
+
+fn client_of(subject: &Subject) -> String {
+    format!("a client of {}", subject.owner())
+}
+
+/// The subprotocol to answer with, if the client offers one for MQTT.
+fn mqtt_protocol(headers: &HeaderMap) -> Option<&'static str> {
+    let lists = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|list| list.to_str().ok());
+    let offered: Vec<_> = lists.flat_map(|list| list.split(',')).map(str::trim).collect();
+    MQTT_PROTOCOLS.into_iter().find(|protocol| offered.contains(protocol))
+}
+
+/// The origin of the web page that has sent a request, if a page has. Libraries such as paho name the server itself as
+/// their origin. So does a page after DNS rebinding, but it cannot hide its browser's `User-Agent`.
+fn page_origin(headers: &HeaderMap) -> Option<&HeaderValue> {
+    let host = |name| Some(Uri::try_from(headers.get(name)?.as_bytes()).ok()?.host()?.to_ascii_lowercase());
+    let is_browser = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
+    let is_library = !is_browser && host(ORIGIN).is_some_and(|origin| Some(origin) == host(HOST));
+    headers.get(ORIGIN).filter(|_| !is_library)
 }
 
 /// Converts an option to the origin of a web page (RFC 6454), in the form that browsers send.
@@ -189,6 +293,22 @@ fn is_allowed(origin: &[u8], allowed: &[String]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_library_that_names_the_hub_itself_as_its_origin_is_no_page() {
+        let is_page = |origin: &'static str, agent: Option<&'static str>| {
+            let fields = [(HOST, Some("nas:8083")), (ORIGIN, Some(origin)), (USER_AGENT, agent)];
+            let fields =
+                fields.into_iter().filter_map(|(name, value)| Some((name, HeaderValue::from_static(value?))));
+            page_origin(&fields.collect()).is_some()
+        };
+        assert!(!is_page("https://nas:8083", None) && !is_page("http://nas", Some("libwebsockets")));
+        assert!(
+            is_page("http://nas:8083", Some("Mozilla/5.0")),
+            "DNS rebinding gives a page the hub's origin"
+        );
+        assert!(is_page("http://evil.example", None) && is_page("null", None));
+    }
 
     #[test]
     fn only_local_and_listed_origins_are_allowed() {

@@ -1,15 +1,20 @@
 //! Answers `hopmesh hub` and `hopmesh topic` on the control socket.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use anyhow::Result;
+use bytes::BytesMut;
 use hub_broker::TopicSummary;
 use hub_engine::Engine;
 use sdk::control::Caller;
+use sdk::report::{Kind, Report, count};
 use serde::{Deserialize, Serialize};
 
-use crate::access::Subject;
+use crate::access::{Subject, device_owner};
 use crate::clients::Refusal;
+use crate::devices::{Password, Rules};
+use crate::lan::Listener;
 use crate::limits::LINK_PORT;
 use crate::names::Claim;
 use crate::runner::Runner;
@@ -25,6 +30,17 @@ pub(crate) enum Request {
     Revoke {
         name: String,
     },
+    /// The reply is a [`DeviceSettings`].
+    AddDevice {
+        name: String,
+        rules: Rules,
+        password: Password,
+    },
+    RemoveDevice {
+        name: String,
+    },
+    /// The reply is the [`Rules`] of each device, by name.
+    Devices,
     /// The reply is a [`Status`].
     Status,
     /// The reply is a list of [`TopicSummary`].
@@ -39,11 +55,16 @@ pub(crate) enum Request {
 pub(crate) struct Status {
     pub(crate) mqtt_port: u16,
     pub(crate) websocket_port: u16,
+    #[serde(default)]
+    pub(crate) device_listeners: Vec<Listener>,
     pub(crate) hubs: Vec<OtherHub>,
     pub(crate) names: Vec<Name>,
     pub(crate) topics: BTreeMap<String, u64>,
     pub(crate) channels: BTreeMap<String, u64>,
     pub(crate) refused: BTreeMap<Refusal, u64>,
+    /// Likely causes of something that may be a problem.
+    #[serde(default)]
+    pub(crate) hints: Vec<String>,
     /// Each problem is one sentence that names the remedy.
     pub(crate) problems: Vec<String>,
 }
@@ -62,12 +83,26 @@ pub(crate) struct Name {
     pub(crate) is_connected: bool,
 }
 
+/// The settings to enter in a device.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DeviceSettings {
+    pub(crate) hosts: Vec<IpAddr>,
+    pub(crate) port: u16,
+    pub(crate) user: String,
+    /// `None` unless the hub has just chosen it.
+    pub(crate) password: Option<String>,
+    #[serde(flatten)]
+    pub(crate) rules: Rules,
+    /// For TLS, the certificate to trust, in PEM.
+    pub(crate) certificate: Option<String>,
+}
+
 pub(crate) async fn answer(hub: &Hub, request: Request, mut caller: Caller) {
     let user = Subject::User(caller.uid);
     match (request, caller.require_operator()) {
         (Request::Mqtt, _) => {
             caller.reply(hub.access.grants(&user).await.map(drop).map_err(Into::into)).await;
-            hub.clients.serve_mqtt(&user, caller.stream).await;
+            hub.clients.serve_mqtt(&user, caller.stream, BytesMut::new()).await;
         }
         (Request::Topics { filter }, _) => caller.reply(topics(hub, &user, &filter).await).await,
         (_, refusal @ Err(_)) => caller.reply(refusal).await,
@@ -76,6 +111,15 @@ pub(crate) async fn answer(hub: &Hub, request: Request, mut caller: Caller) {
             caller.reply(hub.names.register(&name, origins).await.map(url)).await;
         }
         (Request::Revoke { name }, Ok(())) => caller.reply(hub.names.revoke(&name).await).await,
+        (Request::AddDevice { name, rules, password }, Ok(())) => {
+            caller.reply(add_device(hub, name, rules, password)).await;
+        }
+        (Request::RemoveDevice { name }, Ok(())) => caller.reply(remove_device(hub, &name)).await,
+        (Request::Devices, Ok(())) => {
+            let devices = hub.lan.devices.watch().borrow().clone();
+            let rules = devices.into_iter().map(|(name, device)| (name, device.rules));
+            caller.reply(Ok(rules.collect::<BTreeMap<_, _>>())).await;
+        }
         (Request::Status, Ok(())) => caller.reply(Ok(status(hub))).await,
     }
 }
@@ -85,16 +129,54 @@ async fn topics(hub: &Hub, user: &Subject, filter: &str) -> Result<Vec<TopicSumm
     Ok(hub.engines.topics.with(|broker, _| broker.topics(filter, &grants)))
 }
 
+fn add_device(hub: &Hub, user: String, rules: Rules, password: Password) -> Result<DeviceSettings> {
+    let (rules, password) = hub.lan.devices.add(&user, rules, password)?;
+    let certificate = rules.needs_tls.then(|| hub.lan.certificate()).transpose()?;
+    let port = if rules.needs_tls { hub.settings.tls_port } else { hub.settings.mqtt_port };
+    let listeners =
+        hub.lan.update_listeners().into_iter().filter(|listener| listener.has_tls == rules.needs_tls);
+    let hosts = listeners.map(|listener| listener.address.ip()).collect();
+    Ok(DeviceSettings { hosts, port, user, password, rules, certificate })
+}
+
+fn remove_device(hub: &Hub, name: &str) -> Result<()> {
+    hub.lan.devices.remove(name)?;
+    hub.engines.topics.with(|broker, now| broker.remove_owner(&device_owner(name), now));
+    Ok(())
+}
+
+/// The hub's part of `hopmesh status`, `hopmesh doctor` and the node's metrics.
+pub(crate) fn report(hub: &Hub) -> Report {
+    let Status { hubs, topics, channels, refused, problems, .. } = status(hub);
+    let clients: u64 = topics.get("clients").into_iter().chain(channels.get("programs")).sum();
+    let linked = hubs.iter().filter(|hub| hub.is_linked).count();
+    let summary = format!("{}, linked to {}", count(clients, "client"), count(linked, "other hub"));
+    let mut report = Report { summary, problems, ..Report::default() };
+    report.add(Kind::Gauge, "other_hubs", "Hubs on other machines.", hubs.len());
+    report.add(Kind::Gauge, "linked_hubs", "Other hubs that have a link to this one.", linked);
+    let refused = serde_json::from_value(serde_json::json!(refused)).unwrap_or_default();
+    // The engines do not say which of their statistics are counters.
+    for (group, numbers) in [("topics", topics), ("channels", channels), ("refused", refused)] {
+        for (name, value) in numbers {
+            let help = format!("The number {name} under {group} in `hopmesh hub status`.");
+            report.add(Kind::Untyped, &format!("{group}_{name}"), &help, value);
+        }
+    }
+    report
+}
+
 fn status(hub: &Hub) -> Status {
     let node_problem = hub.access.node.client().err().map(|error| error.message().to_owned());
     let mut status = Status {
         mqtt_port: hub.settings.mqtt_port,
         websocket_port: hub.settings.websocket_port,
+        device_listeners: hub.lan.update_listeners(),
         hubs: vec![],
         names: vec![],
         topics: statistics(&hub.engines.topics),
         channels: statistics(&hub.engines.channels),
         refused: hub.clients.refusals.borrow().clone(),
+        hints: hub.engines.channels.with(|switch, _| switch.hints()),
         problems: Vec::from_iter(node_problem),
     };
     for peer in hub.links.peers().all() {
@@ -119,6 +201,7 @@ fn status(hub: &Hub) -> Status {
             ));
         }
     }
+    status.problems.extend(hub.reports.problems());
     status
 }
 

@@ -2,9 +2,11 @@
 //!
 //! ```text
 //! MQTT, WebSocket ─▶ clients ─┐             ┌─▶ hub_broker::Broker   topics
+//! devices         ─▶ lan ─────┤             │
 //! `hopmesh topic` ─▶ commands ┼─▶ runner ───┤
-//! other hubs      ─▶ links ───┘   │    │    └─▶ hub_switch::Switch   channels ◀─ names
-//!                            access    journal
+//! other hubs      ─▶ links ───┘   │  │  │   └─▶ hub_switch::Switch   channels ◀─ names
+//!                            access  │  store
+//!                                 reports
 //! ```
 //!
 //! This crate does the I/O. The two engines make all decisions about messages. `service` creates the parts and
@@ -12,18 +14,25 @@
 
 mod access;
 mod cli {
+    mod device;
     pub(crate) mod hub;
     pub(crate) mod mqtt;
     pub(crate) mod topic;
 }
 mod clients;
 mod commands;
+mod devices;
+mod file;
 mod journal;
+mod lan;
 mod limits;
 mod links;
 mod names;
+mod reports;
 mod runner;
 mod service;
+mod settings;
+mod store;
 
 pub use cli::{hub::HubCommand, mqtt::Client, topic::TopicCommand};
 pub use hub_engine::covers;

@@ -1,5 +1,6 @@
 //! Every deadline and maximum of the hub's I/O, with its reason. The engines have their own.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 /// The TCP port of links between hubs. The access policy opens it together with topics and channels.
@@ -32,12 +33,39 @@ pub(crate) const LINGER: Duration = Duration::from_secs(2);
 /// Pause before the daemon is asked again for grants that it could not return.
 pub(crate) const GRANTS_RETRY: Duration = Duration::from_secs(1);
 
-/// A power failure loses the changes of this time. Flushing each change would wear out an SD card.
-pub(crate) const SYNC_DELAY: Duration = Duration::from_secs(1);
-/// Bytes by which a journal may exceed twice its content before it is rewritten.
-pub(crate) const JOURNAL_SLACK: u64 = 4 << 20;
+/// Bytes of a store's cache. The engines hold their state in memory, so it needs only the pages that change.
+pub(crate) const STORE_CACHE: usize = 4 << 20;
+/// Interval at which absent hubs are compared with the members. A hub is forgotten when it is missing twice, which a
+/// daemon that is still loading its state cannot cause.
+pub(crate) const MEMBER_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Characters in a program's name. It is part of a record's name, which has at most 128.
+/// First pause between two lines in the log for the same event. It doubles with each line.
+pub(crate) const REPORT_INTERVAL_MIN: Duration = Duration::from_secs(2);
+/// Longest such pause. A lasting problem then takes 288 lines a day.
+pub(crate) const REPORT_INTERVAL_MAX: Duration = Duration::from_secs(300);
+/// Time for which `hub status` shows a problem that has not occurred again. Sensors retry within a few minutes.
+pub(crate) const REPORT_LIFETIME: Duration = Duration::from_secs(600);
+/// Different problems, and different other events, that are told apart. Nobody reads a longer list.
+pub(crate) const REPORTS_MAX: usize = 32;
+
+/// Devices of one hub: as many as a large house has, and a quarter of the broker's sessions.
+pub(crate) const DEVICES_MAX: usize = 1024;
+/// Topic filters of one device. Each of its messages is compared with all of them.
+pub(crate) const DEVICE_FILTERS_MAX: usize = 64;
+/// Rounds of PBKDF2. They take milliseconds, so that all devices can return at once after a restart.
+pub(crate) const PASSWORD_ITERATIONS: NonZeroU32 = NonZeroU32::new(10_000).expect("the number is not zero");
+/// Time for a device to log in. A microcontroller takes several seconds for a TLS handshake.
+pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// Delay of the answer to a wrong name or password.
+pub(crate) const LOGIN_PENALTY: Duration = Duration::from_secs(1);
+/// Connections from one address that have not logged in. Several devices may be behind one router.
+pub(crate) const SOURCE_LOGINS_MAX: usize = 8;
+/// Connections that have not logged in. Each holds at most 16 KiB and the buffers of TLS.
+pub(crate) const LOGINS_MAX: usize = 512;
+/// Interval at which the listeners for devices follow the machine's addresses. Devices retry less often.
+pub(crate) const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Characters in the name of a program or device. A program's is part of a record's name, which has at most 128.
 pub(crate) const NAME_MAX: usize = 100;
 /// Names of one machine. The daemon allows the hub 256 records, one of which announces the hub.
 pub(crate) const NAMES_MAX: usize = 255;

@@ -16,10 +16,12 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 use tokio_util::codec::LengthDelimitedCodec;
+use tonic::Code;
 
-use crate::access::Subject;
+use crate::access::{Access, Subject};
 use crate::limits::{
-    DIAL_STAGGER, HANDSHAKE_TIMEOUT, LINK_PORT, LINK_TIMEOUT, REDIAL_MAX, REDIAL_MIN, STREAM_WINDOW,
+    DIAL_STAGGER, HANDSHAKE_TIMEOUT, LINK_PORT, LINK_TIMEOUT, MEMBER_CHECK_INTERVAL, REDIAL_MAX, REDIAL_MIN,
+    STREAM_WINDOW,
 };
 use crate::runner::Engines;
 
@@ -85,6 +87,25 @@ impl Links {
             }
             if changes.changed().await.is_err() {
                 return;
+            }
+        }
+    }
+
+    /// Stops queueing messages for the hubs of machines that were revoked or have left.
+    pub(crate) async fn forget_former_members(&self, access: &Access) -> ! {
+        let mut suspects = vec![];
+        loop {
+            sleep(MEMBER_CHECK_INTERVAL).await;
+            let earlier = std::mem::take(&mut suspects);
+            for node in self.engines.topics.with(|broker, _| broker.absent_hubs()) {
+                let grants = access.grants(&Subject::Hub(node.clone())).await;
+                if !grants.is_err_and(|error| error.code() == Code::NotFound) {
+                    continue;
+                }
+                if earlier.contains(&node) {
+                    self.engines.topics.with(|broker, now| broker.remove_hub(&node, now));
+                }
+                suspects.push(node);
             }
         }
     }
@@ -157,7 +178,10 @@ impl Links {
             self.update(peer, |state| state.streams -= 1);
         });
         match protocol {
-            TOPICS => self.engines.topics.serve(identity, &subject, socket).await,
+            TOPICS => {
+                self.engines.topics.with(|broker, now| broker.name_hub(&peer.id, &peer.name, now));
+                self.engines.topics.serve(identity, &subject, socket).await;
+            }
             _ => self.engines.channels.serve(identity, &subject, socket).await,
         }
     }

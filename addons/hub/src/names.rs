@@ -7,9 +7,9 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use data_encoding::HEXLOWER;
 use hub_engine::NodeId;
 use sdk::{Node, Records};
@@ -17,18 +17,18 @@ use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 use tokio::sync::{Mutex, watch};
 
-use crate::journal::Journal;
 use crate::limits::{NAME_MAX, NAME_SETTLE, NAMES_MAX};
+use crate::{file, journal};
 
 const PREFIX: &str = "hub/name/";
-/// The journal's only key.
+/// The only key in the journal of an older version.
 const KEY: &[u8] = b"names";
 
 pub(crate) struct Names {
     node: Node,
     records: watch::Receiver<Records>,
     stored: RefCell<Stored>,
-    journal: RefCell<Journal>,
+    path: PathBuf,
     /// Held during a registration or revocation.
     writing: Mutex<()>,
 }
@@ -55,14 +55,16 @@ pub(crate) struct Claim {
 }
 
 impl Names {
-    pub(crate) async fn open(path: &Path, node: Node) -> Result<Self> {
-        let (journal, entries) = Journal::open(path)?;
-        let stored =
-            entries.get(KEY).map_or_else(|| Ok(Stored::default()), |json| serde_json::from_slice(json));
-        let stored = stored
-            .with_context(|| format!("{} is from a newer version; update hopmesh-hub", path.display()))?;
+    pub(crate) async fn open(directory: &Path, node: Node) -> Result<Self> {
+        let path = directory.join("names.json");
+        let journal = directory.join("names");
+        if let Some(json) = journal::read(&journal)?.get(KEY) {
+            file::write_json(&path, json)?;
+        }
+        journal::remove(&journal)?;
+        let stored = RefCell::new(file::read(&path)?);
         let records = node.records(PREFIX).await?;
-        Ok(Self { node, records, stored: stored.into(), journal: journal.into(), writing: Mutex::new(()) })
+        Ok(Self { node, records, stored, path, writing: Mutex::new(()) })
     }
 
     /// Claims a name for this machine, and returns its secret. A repeated call returns the same secret and adds origins.
@@ -85,7 +87,7 @@ impl Names {
             token.origins.extend(origins);
             token.secret.clone()
         };
-        self.save().await.map(|()| secret)
+        self.save().map(|()| secret)
     }
 
     /// Invalidates a token and releases its name.
@@ -95,7 +97,7 @@ impl Names {
         ensure!(is_ours, "this machine has no token for {name:?}: `hopmesh hub status` lists the names");
         self.release(name).await?;
         self.stored.borrow_mut().tokens.remove(name);
-        self.save().await
+        self.save()
     }
 
     /// The name that a secret is for, and the origins of the pages that may use it.
@@ -113,7 +115,7 @@ impl Names {
             let owners = choose_owners(self.claims(), &self.stored.borrow().owners);
             apply(owners.clone());
             if std::mem::replace(&mut self.stored.borrow_mut().owners, owners.clone()) != owners {
-                self.save().await?;
+                self.save()?;
             }
             records.changed().await?;
         }
@@ -162,14 +164,8 @@ impl Names {
         Ok(())
     }
 
-    async fn save(&self) -> Result<()> {
-        let sync = {
-            let mut journal = self.journal.borrow_mut();
-            journal.set(KEY, Some(&serde_json::to_vec(&self.stored)?));
-            journal.commit()?;
-            journal.sync()
-        };
-        sync.await
+    fn save(&self) -> Result<()> {
+        file::write(&self.path, &self.stored)
     }
 }
 

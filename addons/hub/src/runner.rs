@@ -1,4 +1,4 @@
-//! Connects each [`Engine`] with sockets, a timer and a journal.
+//! Connects each [`Engine`] with sockets, a timer and a store.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,14 +10,15 @@ use std::time::Instant;
 use anyhow::Result;
 use futures_util::{Sink, SinkExt, StreamExt, TryStream, TryStreamExt};
 use hub_broker::Broker;
-use hub_engine::{Bytes, ConnectionId, Engine, Identity, Output, Start};
+use hub_engine::{Bytes, Commits, ConnectionId, Engine, Identity, Output, Start};
 use hub_switch::Switch;
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::{sleep, timeout_at};
+use tokio::time::timeout_at;
 
 use crate::access::{Access, Subject};
-use crate::journal::Journal;
-use crate::limits::{BATCH_MAX, LINGER, SYNC_DELAY};
+use crate::limits::{BATCH_MAX, LINGER};
+use crate::reports::Reports;
+use crate::store::Store;
 
 /// The hub's two engines.
 pub(crate) struct Engines {
@@ -28,24 +29,27 @@ pub(crate) struct Engines {
 /// Runs one engine.
 pub(crate) struct Runner<E> {
     state: RefCell<State<E>>,
+    store: Store,
     access: Rc<Access>,
+    reports: Rc<Reports>,
     /// Notified when the timer must fire sooner.
     rescheduled: Notify,
-    /// Notified when the journal has a new commit, or has failed.
-    written: Notify,
+    /// Notified when the next commit is due sooner.
+    changed: Notify,
+    /// Notified when a commit starts or ends.
+    committed: Notify,
 }
 
 struct State<E> {
     engine: E,
-    journal: Journal,
+    commits: Commits,
     connections: BTreeMap<ConnectionId, Connection>,
     /// The number in the latest [`ConnectionId`].
     last_id: u64,
     /// When the timer fires. The engine's deadline may be later by now.
     timer: Option<Instant>,
-    /// Outputs that wait for the journal's commit.
+    /// The `Send`s and `Close`s of the current round.
     outputs: Vec<Output>,
-    failure: Option<anyhow::Error>,
 }
 
 /// The engine's end of a connection. Dropping it closes the socket.
@@ -57,30 +61,43 @@ struct Connection {
 }
 
 impl<E: Engine> Runner<E> {
-    /// Creates the engine from the journal at `path`.
-    pub(crate) fn open(path: &Path, access: Rc<Access>, create: fn(Start, Instant) -> E) -> Result<Self> {
-        let (journal, stored) = Journal::open(path)?;
+    /// Creates the engine from the store with this name.
+    pub(crate) fn open(
+        directory: &Path,
+        name: &str,
+        access: Rc<Access>,
+        reports: Rc<Reports>,
+        create: impl FnOnce(Start, Instant) -> E,
+    ) -> Result<Self> {
+        let (store, stored) = Store::open(directory, name)?;
         let seed = u64::from_le_bytes(sdk::random());
         let start = Start { node: access.node.id.clone(), seed, unix: sdk::unix_time(), stored };
-        let state = State {
+        let state = RefCell::new(State {
             engine: create(start, Instant::now()),
-            journal,
+            commits: Commits::default(),
             connections: BTreeMap::new(),
             last_id: 0,
             timer: Some(Instant::now()),
             outputs: vec![],
-            failure: None,
-        };
-        Ok(Self { state: state.into(), access, rescheduled: Notify::new(), written: Notify::new() })
+        });
+        let [rescheduled, changed, committed] = Default::default();
+        Ok(Self { state, store, access, reports, rescheduled, changed, committed })
     }
 
-    /// Runs the timer and flushes the journal. Returns if the journal fails, because the hub could no longer keep the
-    /// messages that it acknowledges.
+    /// Runs the timer and the commits. Returns if the store fails, because the hub could no longer keep the messages
+    /// that it acknowledges.
     pub(crate) async fn run(&self) -> Result<()> {
         tokio::select! {
             never = self.run_timer() => never,
-            failure = self.flush_journal() => failure,
+            failure = self.run_commits() => failure,
         }
+    }
+
+    /// Commits the last changes after [`Runner::run`] was cancelled. No message leaves after this.
+    pub(crate) async fn stop(&self) -> Result<()> {
+        let changes = self.state.borrow_mut().commits.start();
+        self.state.borrow_mut().commits.sync();
+        self.store.commit(changes).await
     }
 
     /// Passes messages between a socket and the engine until either closes.
@@ -104,7 +121,13 @@ impl<E: Engine> Runner<E> {
         let read = async {
             while paused.wait_for(|is_paused| !is_paused).await.is_ok() {
                 let Some(Ok(message)) = stream.next().await else { break };
-                self.with(|engine, now| engine.handle_message(id, message.into(), now));
+                while self.state.borrow().commits.is_behind() {
+                    self.committed.notified().await;
+                }
+                let message: Bytes = message.into();
+                let length = message.len();
+                self.with(|engine, now| engine.handle_message(id, message, now));
+                self.state.borrow_mut().commits.count_input(length);
             }
         };
         let follow_policy = async {
@@ -131,20 +154,18 @@ impl<E: Engine> Runner<E> {
         let now = Instant::now();
         state.engine.set_wall_clock(sdk::unix_time(), now);
         let result = call(&mut state.engine, now);
-        if let Some(deadline) = state.collect_outputs(now)
+        let due = state.commits.due(now);
+        if let Some(deadline) = state.collect_outputs(&self.reports, now)
             && state.timer.is_none_or(|timer| deadline < timer)
         {
             state.timer = Some(deadline);
             self.rescheduled.notify_one();
         }
-        let committed = state.journal.commit();
-        if !matches!(committed, Ok(false)) {
-            self.written.notify_one();
+        if state.commits.due(now) != due {
+            self.changed.notify_one();
         }
-        match committed {
-            Ok(_) => state.apply_outputs(),
-            Err(error) => state.failure = Some(error),
-        }
+        state.commits.hold(&mut state.outputs);
+        state.apply_outputs();
         result
     }
 
@@ -163,14 +184,27 @@ impl<E: Engine> Runner<E> {
         }
     }
 
-    async fn flush_journal(&self) -> Result<()> {
+    async fn run_commits(&self) -> Result<()> {
         loop {
-            self.written.notified().await;
-            self.state.borrow_mut().failure.take().map_or(Ok(()), Err)?;
-            sleep(SYNC_DELAY).await;
-            let sync = self.state.borrow().journal.sync();
-            sync.await?;
+            let now = Instant::now();
+            let due = self.state.borrow().commits.due(now);
+            match due {
+                None => self.changed.notified().await,
+                Some(due) if due > now => drop(timeout_at(due.into(), self.changed.notified()).await),
+                Some(_) => self.commit().await?,
+            }
         }
+    }
+
+    async fn commit(&self) -> Result<()> {
+        let changes = self.state.borrow_mut().commits.start();
+        self.committed.notify_waiters();
+        self.store.commit(changes).await?;
+        let state = &mut *self.state.borrow_mut();
+        state.outputs = state.commits.finish();
+        state.apply_outputs();
+        self.committed.notify_waiters();
+        Ok(())
     }
 
     /// Writes the queue to the socket. After a failure, it discards messages instead of returning, because the client's
@@ -195,9 +229,10 @@ impl<E: Engine> Runner<E> {
     /// Adds a connection. A new link replaces the old one to the same hub.
     fn add(&self, connection: Connection) -> ConnectionId {
         if matches!(connection.identity, Identity::Hub(_)) {
-            let is_same = |old: &Connection| old.identity == connection.identity;
-            let old =
-                self.state.borrow().connections.iter().find_map(|(id, old)| is_same(old).then_some(*id));
+            let same = |(id, old): (&ConnectionId, &Connection)| {
+                (old.identity == connection.identity).then_some(*id)
+            };
+            let old: Vec<_> = self.state.borrow().connections.iter().filter_map(same).collect();
             old.into_iter().for_each(|old| self.close(old));
         }
         let mut state = self.state.borrow_mut();
@@ -207,40 +242,46 @@ impl<E: Engine> Runner<E> {
         id
     }
 
+    /// The socket still gets the messages that wait for a commit.
     fn close(&self, id: ConnectionId) {
-        if self.state.borrow_mut().connections.remove(&id).is_some() {
+        if self.state.borrow().connections.contains_key(&id) {
             self.with(|engine, now| engine.handle_close(id, now));
+            let state = &mut *self.state.borrow_mut();
+            state.outputs.push(Output::Close(id));
+            state.commits.hold(&mut state.outputs);
+            state.apply_outputs();
         }
     }
 }
 
 impl<E: Engine> State<E> {
     /// Returns the engine's deadline.
-    fn collect_outputs(&mut self, now: Instant) -> Option<Instant> {
+    fn collect_outputs(&mut self, reports: &Reports, now: Instant) -> Option<Instant> {
         loop {
             match self.engine.poll_output(now) {
                 Output::Wait(deadline) => return deadline,
-                Output::Store { key, value } => self.journal.set(&key, value.as_deref()),
-                output @ (Output::Send(..) | Output::Pause(_) | Output::Resume(_) | Output::Close(_)) => {
-                    self.outputs.push(output)
-                }
+                Output::Store { key, value } => self.commits.set(key, value, now),
+                Output::Sync => self.commits.sync(),
+                Output::Report(report) => reports.add(report),
+                Output::Pause(id) => self.set_paused(id, true),
+                Output::Resume(id) => self.set_paused(id, false),
+                output @ (Output::Send(..) | Output::Close(_)) => self.outputs.push(output),
             }
+        }
+    }
+
+    fn set_paused(&self, id: ConnectionId, is_paused: bool) {
+        if let Some(connection) = self.connections.get(&id) {
+            connection.is_paused.send_replace(is_paused);
         }
     }
 
     fn apply_outputs(&mut self) {
         for output in self.outputs.drain(..) {
-            match output {
-                Output::Send(id, message) => {
-                    drop(self.connections.get(&id).map(|to| to.outbound.send(message)))
-                }
-                Output::Pause(id) | Output::Resume(id) => {
-                    if let Some(connection) = self.connections.get(&id) {
-                        connection.is_paused.send_replace(output == Output::Pause(id));
-                    }
-                }
-                Output::Close(id) => drop(self.connections.remove(&id)),
-                Output::Store { .. } | Output::Wait(_) => {}
+            if let Output::Send(id, message) = output {
+                drop(self.connections.get(&id).map(|to| to.outbound.send(message)));
+            } else if let Output::Close(id) = output {
+                self.connections.remove(&id);
             }
         }
     }

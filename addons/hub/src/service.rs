@@ -12,26 +12,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
 
 use crate::access::Access;
-use crate::clients::{Clients, parse_origin};
+use crate::clients::Clients;
+use crate::lan::Lan;
 use crate::limits::LINK_PORT;
 use crate::links::Links;
 use crate::names::Names;
+use crate::reports::Reports;
 use crate::runner::{Engines, Runner};
+use crate::settings::Settings;
 use crate::{PROGRAM, commands};
-
-/// The options of `hub run`. The service reads them from the environment.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Settings {
-    /// Port for MQTT clients, on loopback and on the mesh addresses
-    #[arg(long, env = "HOPMESH_HUB_MQTT_PORT", value_name = "PORT", default_value_t = 1883, value_parser = clap::value_parser!(u16).range(1..))]
-    pub(crate) mqtt_port: u16,
-    /// Port for webmesh, and for MQTT over WebSocket
-    #[arg(long, env = "HOPMESH_HUB_WEBSOCKET_PORT", value_name = "PORT", default_value_t = 8083, value_parser = clap::value_parser!(u16).range(1..))]
-    pub(crate) websocket_port: u16,
-    /// Origin of web pages that may connect, besides those from localhost
-    #[arg(long = "origin", env = "HOPMESH_HUB_ORIGINS", value_name = "URL", value_delimiter = ',', value_parser = parse_origin)]
-    origins: Vec<String>,
-}
 
 /// Creates the parts of the hub, connects them and runs them.
 pub(crate) struct Hub {
@@ -39,7 +28,9 @@ pub(crate) struct Hub {
     pub(crate) access: Rc<Access>,
     pub(crate) engines: Rc<Engines>,
     pub(crate) names: Rc<Names>,
-    pub(crate) clients: Clients,
+    pub(crate) clients: Rc<Clients>,
+    pub(crate) lan: Rc<Lan>,
+    pub(crate) reports: Rc<Reports>,
     pub(crate) links: Rc<Links>,
 }
 
@@ -54,13 +45,14 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
         Notifier::from_environment().ready("listening");
         let hub = opened.insert(Rc::new(Hub::open(options, settings).await?));
         hub.listen(mqtt, websocket);
-        hub.serve(&control).await
+        hub.serve(options, &control).await
     };
     let result = sdk::serve(service).await;
-    if let Some(hub) = opened {
-        hub.links.peers().withdraw().await;
-    }
-    result
+    let Some(hub) = opened else { return result };
+    let (topics, channels) = tokio::join!(hub.engines.topics.stop(), hub.engines.channels.stop());
+    hub.reports.flush();
+    hub.links.peers().withdraw().await;
+    result.and(topics).and(channels)
 }
 
 impl Hub {
@@ -68,15 +60,19 @@ impl Hub {
         let directory = options.create_directory(PROGRAM)?;
         let node = Node::connect(options).await?;
         let access = Rc::new(Access { cache: GrantCache::new(node.clone()), node: node.clone() });
+        let reports = Rc::new(Reports::default());
+        let broker = |start, now| Broker::new(start, settings.broker(), now);
         let engines = Rc::new(Engines {
-            topics: Runner::open(&directory.join("topics"), access.clone(), Broker::new)?,
-            channels: Runner::open(&directory.join("channels"), access.clone(), Switch::new)?,
+            topics: Runner::open(&directory, "topics", access.clone(), reports.clone(), broker)?,
+            channels: Runner::open(&directory, "channels", access.clone(), reports.clone(), Switch::new)?,
         });
-        let names = Rc::new(Names::open(&directory.join("names"), node.clone()).await?);
+        let names = Rc::new(Names::open(&directory, node.clone()).await?);
         let peers = Peers::new(node.clone(), PROGRAM).await?;
         let links = Rc::new(Links::new(node.id.clone(), peers, engines.clone()));
-        let clients = Clients::new(access.clone(), engines.clone(), names.clone(), &settings.origins);
-        Ok(Self { settings, access, engines, names, clients, links })
+        let clients =
+            Rc::new(Clients::new(access.clone(), engines.clone(), names.clone(), reports.clone(), &settings));
+        let lan = Rc::new(Lan::open(&directory, settings.clone(), clients.clone(), reports.clone())?);
+        Ok(Self { settings, access, engines, names, clients, lan, reports, links })
     }
 
     fn listen(self: &Rc<Self>, mqtt: Vec<TcpListener>, websocket: Vec<TcpListener>) {
@@ -89,21 +85,28 @@ impl Hub {
         self.accept(vec![], LINK_PORT, async move |stream| links.accept(stream).await);
     }
 
-    async fn serve(self: &Rc<Self>, control: &Socket) -> Result<()> {
+    async fn serve(self: &Rc<Self>, options: &Options, control: &Socket) -> Result<()> {
         spawn_local(self.links.clone().dial_all());
+        self.lan.update_listeners();
         tracing::info!("the hub is ready");
 
         let Engines { topics, channels } = &*self.engines;
         let set_owners = |owners| channels.with(|switch, now| switch.handle_owners(owners, now));
         let hub = self.clone();
         let answer = async move |request, caller| commands::answer(&hub, request, caller).await;
+        let hub = self.clone();
+        let report = move || commands::report(&hub);
         tokio::select! {
             failure = self.names.follow(set_owners) => failure,
             failure = topics.run() => failure,
             failure = channels.run() => failure,
             failure = self.access.node.replaced() => failure,
             never = self.links.peers().announce() => never,
+            never = self.links.forget_former_members(&self.access) => never,
+            never = self.lan.run() => never,
+            never = self.reports.run() => never,
             never = sdk::control::serve(control, answer) => never,
+            never = sdk::report::serve(options, PROGRAM, report) => never,
         }
     }
 

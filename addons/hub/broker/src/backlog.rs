@@ -11,7 +11,7 @@ use hub_engine::{ConnectionId, Output};
 
 use crate::context::Context;
 use crate::limits::{
-    DELAY_RESET_INTERVAL, QUEUE_MAX, QUEUE_PAUSE, QUEUE_RESERVE, QUEUE_RESUME, QUEUES_MAX, Time,
+    DELAY_RESET_INTERVAL, QUEUE_MAX, QUEUE_PAUSE, QUEUE_RESERVE, QUEUE_RESUME, QUEUE_SHARE, Time,
 };
 
 #[derive(Default)]
@@ -37,20 +37,24 @@ enum State {
 }
 
 impl Backlog {
-    /// Whether a message fits. A connected receiver with an empty queue takes any message, regardless of the
-    /// other queues.
-    pub(crate) fn fits(&self, size: usize, is_connected: bool, context: &Context) -> bool {
-        let limit = if context.queued + size <= QUEUES_MAX { QUEUE_MAX } else { QUEUE_RESERVE };
-        self.size + size <= limit || (is_connected && self.size == 0)
+    /// Whether a message of this size fits within the limit for all queues.
+    pub(crate) fn fits(&self, size: usize, context: &Context) -> bool {
+        let free = context.settings.disk_limit.saturating_sub(context.queued);
+        size <= free && self.size <= free.saturating_mul(QUEUE_SHARE)
+    }
+
+    /// Whether the queue takes only messages that are stored.
+    pub(crate) fn is_long(&self) -> bool {
+        self.size >= QUEUE_MAX
+    }
+
+    /// Whether a connected receiver takes any message, regardless of the other queues.
+    pub(crate) fn is_short(&self) -> bool {
+        self.size < QUEUE_RESERVE
     }
 
     pub(crate) fn is_slow(&self) -> bool {
         matches!(self.state, State::Slow)
-    }
-
-    /// Whether the queue has grown well beyond its limit, through entries that cannot be dropped.
-    pub(crate) fn is_overrun(&self) -> bool {
-        self.size >= 2 * QUEUE_MAX
     }
 
     pub(crate) fn add(&mut self, size: usize, context: &mut Context) {

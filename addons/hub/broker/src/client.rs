@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::mem::take;
+use std::time::Instant;
 
 use hub_engine::{Action, ConnectionId, Grants};
 use mqtt_protocol_core::mqtt::packet::{FixedHeader, MqttString};
@@ -9,15 +10,18 @@ use mqtt_protocol_core::mqtt::result_code::{ConnectReasonCode, PubackReasonCode,
 
 use crate::Broker;
 use crate::context::{Context, Receiver};
+use crate::frame::Outcome;
 use crate::limits::{
-    ALIASES_MAX, CLIENT_UNSENT_MAX, CONNECT_TIMEOUT, IN_FLIGHT_MAX, NAME_MAX, OWNER_SESSIONS_MAX,
-    OWNER_WILLS_MAX, SECOND, SESSIONS_MAX, Time, WILLS_MAX,
+    ALIASES_MAX, CLIENT_UNSENT_MAX, CONNECT_TIMEOUT, IN_FLIGHT_MAX, NAME_MAX, OWNER_SESSIONS_MAX, SECOND,
+    SESSIONS_MAX, Time,
 };
-use crate::link::Outcome;
+use crate::loss::Loss;
 use crate::message::{Content, Message};
-use crate::packet::{self, Connect, Dialect, Packet, Reason, SUCCESS};
+use crate::packet::{self, Connect, Dialect, Packet, Reason};
+use crate::reply::{self, SUCCESS};
 use crate::session::{Record, Session, SessionId};
 use crate::store::Key;
+use crate::{shared, system};
 
 #[derive(Default)]
 pub(crate) struct Client {
@@ -70,12 +74,15 @@ impl Client {
 impl Broker {
     pub(crate) fn read_client(&mut self, id: ConnectionId, bytes: &[u8]) {
         let Some(mut client) = self.clients.remove(&id) else { return };
+        self.context.received.bytes += bytes.len() as u64;
         let result = self.read_packets(&mut client, bytes);
+        if let Some(reason) = result.err().filter(|reason| *reason != Reason::NormalDisconnection) {
+            let name = client.session.map(|id| self.sessions[&id].record.to_string());
+            let name = name.unwrap_or_else(|| format!("a client of {}", client.owner));
+            self.context.report_violation(&name, reason);
+        }
         self.clients.insert(id, client);
         if let Err(reason) = result {
-            if reason != Reason::NormalDisconnection {
-                self.context.count("protocol_errors");
-            }
             self.close_client(id, reason);
         }
     }
@@ -88,7 +95,9 @@ impl Broker {
             stream = &joined;
         }
         let length = stream.len();
-        while let Some(packet) = packet::take(&mut stream, client.dialect.is_v5)? {
+        let size_limit = self.context.settings.size_limit;
+        while let Some(packet) = packet::take(&mut stream, client.dialect.version, size_limit)? {
+            self.context.received.packets += 1;
             client.last_packet = self.context.now;
             self.handle_packet(client, packet)?;
         }
@@ -97,11 +106,9 @@ impl Broker {
         if self.context.unsent(client.id) > CLIENT_UNSENT_MAX { Err(Reason::QuotaExceeded) } else { Ok(()) }
     }
 
-    fn connect(&mut self, client: &mut Client, packet: Packet) -> Result<(), ConnectReasonCode> {
-        let Packet::Connect(connect) = packet else {
-            return Err(ConnectReasonCode::UnsupportedProtocolVersion);
-        };
+    fn connect(&mut self, client: &mut Client, mut connect: Connect) -> Result<(), ConnectReasonCode> {
         client.dialect = connect.dialect;
+        connect.will.take_if(|will| system::is_bridge_state(&will.message.topic));
         self.admit(client, &connect)?;
         let serial = self.context.next_serial();
         let assigned_id = connect.client_id.is_empty().then(|| format!("auto-{:x}-{serial}", self.seed));
@@ -115,25 +122,30 @@ impl Broker {
         let expiry_s = connect.expiry_s;
         let session =
             self.sessions.entry(id).or_insert_with(|| Session::new(id, Record::default(), expiry_s > 0));
-        session.record =
-            Record { owner, client_id, grants, expiry_s, will: connect.will, disconnected: None };
+        let record = Record { owner, client_id, grants, expiry_s, will: None, disconnected: None };
+        let earlier = std::mem::replace(&mut session.record, record);
         session.connection = Some((client.id, client.dialect));
-        session.store(Key::Session(id), &session.record, &mut self.context);
+        earlier.will.iter().for_each(|will| self.cancel_will(will));
+        self.register_will(id, connect.will);
+        let (session, context) = self.session(id);
+        session.store_record(context);
 
         client.session = Some(id);
         client.timeout = Time::from(connect.keepalive_s) * SECOND * 3 / 2;
-        client.dialect.accept(self.context.buffer(client.id), present.is_some(), assigned_id.as_deref());
+        let size_limit = self.context.settings.size_limit;
+        let buffer = self.context.buffer(client.id);
+        client.dialect.accept(buffer, present.is_some(), assigned_id.as_deref(), size_limit);
         self.context.wake_after(client.timeout);
         self.context.sockets.entry(client.id).or_default().receiver = Some(Receiver::Session(id));
         self.context.ready.insert(Receiver::Session(id));
-        self.advertise_groups(id);
+        self.advertise_session(id, earlier.expiry_s);
         Ok(())
     }
 
     fn admit(&self, client: &Client, connect: &Connect) -> Result<(), ConnectReasonCode> {
         let owned = self.owners.get(&client.owner).map_or(0, |owner| owner.sessions.len());
         let is_full = owned >= OWNER_SESSIONS_MAX || self.sessions.len() >= SESSIONS_MAX;
-        let needs_id = !connect.dialect.is_v5 && !connect.is_clean;
+        let needs_id = !connect.dialect.is_v5() && !connect.is_clean;
         let will = connect.will.as_ref().map(|will| &will.message);
         let earlier = self.find_session(&client.owner, &connect.client_id);
         if connect.wants_authentication {
@@ -142,7 +154,9 @@ impl Broker {
             Err(ConnectReasonCode::ClientIdentifierNotValid)
         } else if will.is_some_and(|will| !will.is_valid()) {
             Err(ConnectReasonCode::TopicNameInvalid)
-        } else if will.is_some_and(|will| !client.grants.allows(Action::Publish, &will.topic)) {
+        } else if will.is_some_and(|will| {
+            system::is_system(&will.topic) || !client.grants.allows(Action::Publish, &will.topic)
+        }) {
             Err(ConnectReasonCode::NotAuthorized)
         } else if (is_full && earlier.is_none())
             || will.is_some_and(|will| !self.fits_will(will, &client.owner, earlier))
@@ -151,13 +165,6 @@ impl Broker {
         } else {
             Ok(())
         }
-    }
-
-    fn fits_will(&self, will: &Message, owner: &str, replaced: Option<SessionId>) -> bool {
-        let others = self.sessions.values().filter(|session| Some(session.id) != replaced);
-        let size = |session: &Session| session.record.will.as_ref().map_or(0, |will| will.message.size());
-        let owned: usize = others.clone().filter(|session| session.record.owner == owner).map(size).sum();
-        owned + will.size() <= OWNER_WILLS_MAX && others.map(size).sum::<usize>() + will.size() <= WILLS_MAX
     }
 
     /// Disconnects an earlier client with the same ID. Returns that client's session if it is resumed.
@@ -177,14 +184,22 @@ impl Broker {
         self.owners.get(owner)?.sessions.get(client_id).copied()
     }
 
-    fn handle_packet(&mut self, client: &mut Client, packet: Packet) -> Result<(), Reason> {
-        let Some(session_id) = client.session else {
-            return self.connect(client, packet).map_err(|reason| {
-                self.context.count("connections_refused");
-                client.dialect.refuse(self.context.buffer(client.id), reason);
-                Reason::NormalDisconnection
-            });
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only CONNECT may come first")]
+    fn handle_first_packet(&mut self, client: &mut Client, packet: Packet) -> Result<(), Reason> {
+        let result = match packet {
+            Packet::Connect(connect) => self.connect(client, connect),
+            Packet::UnknownVersion => Err(ConnectReasonCode::UnsupportedProtocolVersion),
+            _ => return Err(Reason::ProtocolError),
         };
+        result.map_err(|reason| {
+            self.context.report_refusal(&client.owner, reason);
+            client.dialect.refuse(self.context.buffer(client.id), reason);
+            Reason::NormalDisconnection
+        })
+    }
+
+    fn handle_packet(&mut self, client: &mut Client, packet: Packet) -> Result<(), Reason> {
+        let Some(session_id) = client.session else { return self.handle_first_packet(client, packet) };
         let (session, context) = self.session(session_id);
         match packet {
             Packet::Connect(_) | Packet::UnknownVersion => return Err(Reason::ProtocolError),
@@ -192,9 +207,8 @@ impl Broker {
                 let message = client.resolve(alias, content)?;
                 self.handle_publish(client, session_id, id, message)?;
             }
-            Packet::Received(id) => session.handle_received(id, context),
-            Packet::Completed(id) => {
-                let ticket = session.handle_completed(id, context);
+            Packet::Acknowledgement(kind, id) => {
+                let ticket = session.handle_acknowledgement(kind, id, context)?;
                 self.settle(ticket, Outcome::Finished);
             }
             Packet::Release(id) => {
@@ -211,13 +225,17 @@ impl Broker {
                 let codes: Vec<_> = filters.iter().map(unsubscribe).collect();
                 client.dialect.unsubscribed(self.context.buffer(client.id), id, &codes);
             }
-            Packet::Ping => packet::write(context.buffer(client.id), FixedHeader::Pingresp as u8, &[]),
+            Packet::Ping => reply::write(context.buffer(client.id), FixedHeader::Pingresp as u8, &[]),
             Packet::Disconnect { expiry_s: Some(1..), .. } if session.record.expiry_s == 0 => {
                 return Err(Reason::ProtocolError);
             }
             Packet::Disconnect { keeps_will, expiry_s } => {
-                session.record.expiry_s = expiry_s.unwrap_or(session.record.expiry_s);
-                session.record.will.take_if(|_| !keeps_will);
+                let earlier_expiry_s = session.record.expiry_s;
+                session.record.expiry_s = expiry_s.unwrap_or(earlier_expiry_s);
+                if let Some(will) = session.record.will.take_if(|_| !keeps_will) {
+                    self.cancel_will(&will);
+                }
+                self.advertise_session(session_id, earlier_expiry_s);
                 return Err(Reason::NormalDisconnection);
             }
         }
@@ -235,10 +253,10 @@ impl Broker {
         let unreleased = &self.sessions[&session_id].unreleased;
         let code = match qos {
             2 if unreleased.contains(&id) => PubackReasonCode::Success,
-            2 if client.dialect.is_v5 && unreleased.len() >= IN_FLIGHT_MAX.into() => {
+            2 if client.dialect.is_v5() && unreleased.len() >= IN_FLIGHT_MAX.into() => {
                 return Err(Reason::ReceiveMaximumExceeded);
             }
-            _ => self.publish(session_id, message, client.dialect.is_v5 && qos > 0),
+            _ => self.publish(session_id, message, client.dialect.is_v5() && qos > 0),
         };
         let (session, context) = self.session(session_id);
         if qos == 2 && code == PubackReasonCode::Success {
@@ -254,12 +272,15 @@ impl Broker {
 
     pub(crate) fn close_client(&mut self, id: ConnectionId, reason: Reason) {
         let Some(client) = self.clients.remove(&id) else { return };
-        client.dialect.disconnect(self.context.buffer(id), reason);
+        if client.dialect.is_v5() && reason != Reason::NormalDisconnection {
+            reply::write(self.context.buffer(id), FixedHeader::Disconnect as u8, &[&[reason as u8, 0]]);
+        }
         self.context.close(id);
         if let Some(id) = client.session {
             let (session, context) = self.session(id);
             session.detach(context);
-            self.advertise_groups(id);
+            let expiry_s = session.record.expiry_s;
+            self.advertise_session(id, expiry_s);
             self.expire_session(id);
         }
     }
@@ -272,11 +293,21 @@ impl Broker {
         let mut is_due = |seconds| self.context.is_due(since + Time::from(seconds) * SECOND);
         let is_expired = is_due(session.record.expiry_s);
         if let Some(will) = session.record.will.take_if(|will| is_expired || is_due(will.delay_s)) {
-            session.store(Key::Session(id), &session.record, &mut self.context);
-            self.publish(id, will.message, false);
+            session.store_record(&mut self.context);
+            self.publish(id, will.message.clone(), false);
+            self.cancel_will(&will);
         }
         if is_expired {
             self.end_session(id);
+        }
+    }
+
+    /// Disconnects the clients of an owner, and ends its sessions. Their wills are published.
+    pub fn remove_owner(&mut self, owner: &str, now: Instant) {
+        self.set_clock(now);
+        let sessions = self.owners.get(owner).map(|owner| owner.sessions.clone()).unwrap_or_default();
+        for client_id in sessions.keys() {
+            self.take_over(owner, client_id, true);
         }
     }
 
@@ -286,6 +317,9 @@ impl Broker {
         }
         let Some(mut session) = self.sessions.remove(&id) else { return };
         for delivery in session.extract(|_| true, &mut self.context) {
+            if (delivery.job.is_none() || shared::is_bound(&delivery)) && !delivery.is_received {
+                self.context.lose(&delivery.message, Loss::SessionEnded, &session.record);
+            }
             self.reassign(delivery);
         }
         for packet_id in &session.unreleased {

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 
-use hub_engine::{ConnectionId, Output, encode};
+use hub_engine::{ConnectionId, Output, Report, encode};
 use minicbor::Encode;
 
+use crate::Settings;
+use crate::clock::MeshClock;
 use crate::limits::{BATCH, SOCKET_WINDOW, TIMER_STEP, Time};
 use crate::peer::PeerId;
 use crate::session::SessionId;
@@ -13,9 +15,10 @@ use crate::store::Key;
 
 #[derive(Default)]
 pub(crate) struct Context {
+    pub settings: Settings,
+    /// The wall clock at the start, plus the time since then. It never jumps.
     pub now: Time,
-    /// The sum of the wall clock's jumps since the start. Deadlines ignore them.
-    pub clock_step: i64,
+    pub clock: MeshClock,
     /// The queues whose search for retained messages continues in the next round.
     pub deferred: BTreeSet<Receiver>,
     /// The connected receivers of the current message that are not slow.
@@ -32,9 +35,18 @@ pub(crate) struct Context {
     pub queued: usize,
     /// The last result of [`Context::next_serial`].
     pub serial: u64,
-    /// Whether [`Context::store`] has been called since this flag was cleared.
-    pub has_stored: bool,
+    /// Whether this round has a change that must be on disk before anything more is sent.
+    pub needs_sync: bool,
+    pub received: Traffic,
+    pub sent: Traffic,
     written: Vec<ConnectionId>,
+}
+
+/// The packets from or to all clients.
+#[derive(Default)]
+pub(crate) struct Traffic {
+    pub packets: u64,
+    pub bytes: u64,
 }
 
 /// The owner of a queue.
@@ -58,9 +70,9 @@ pub(crate) struct Socket {
 }
 
 impl Context {
-    /// The clock for retained messages and for other hubs.
-    pub(crate) fn wall_clock(&self) -> Time {
-        self.now.saturating_add_signed(self.clock_step)
+    /// The time for retained messages and for other hubs.
+    pub(crate) fn mesh_time(&self) -> Time {
+        self.clock.read(self.now)
     }
 
     /// A number that is higher than all earlier and all stored ones.
@@ -88,12 +100,35 @@ impl Context {
         *self.counters.entry(counter).or_default() += 1;
     }
 
+    /// Reports a problem that the operator should solve.
+    pub(crate) fn warn(&mut self, text: String, detail: String) {
+        self.outputs.push_back(Output::Report(Report { text, detail, is_problem: true }));
+    }
+
+    /// Reports an event that needs no action.
+    pub(crate) fn inform(&mut self, text: String, detail: String) {
+        self.outputs.push_back(Output::Report(Report { text, detail, is_problem: false }));
+    }
+
+    /// Stores a value before anything more is sent.
     pub(crate) fn store(&mut self, key: Key<'_>, value: impl Encode<()>) {
-        self.has_stored = true;
+        self.needs_sync = true;
+        self.store_later(key, value);
+    }
+
+    /// Stores a value that a crash may lose.
+    pub(crate) fn store_later(&mut self, key: Key<'_>, value: impl Encode<()>) {
         self.outputs.push_back(Output::Store { key: encode(key), value: Some(encode(value)) });
     }
 
+    /// Deletes a value before anything more is sent.
     pub(crate) fn delete(&mut self, key: Key<'_>) {
+        self.needs_sync = true;
+        self.delete_later(key);
+    }
+
+    /// Deletes a value that a crash may bring back.
+    pub(crate) fn delete_later(&mut self, key: Key<'_>) {
         self.outputs.push_back(Output::Store { key: encode(key), value: None });
     }
 
@@ -105,10 +140,11 @@ impl Context {
         self.sockets.get(&id).map_or(0, |socket| socket.unsent + socket.buffer.len())
     }
 
-    /// The next write to an open connection.
+    /// The next write to an open connection. The caller adds one packet or frame.
     pub(crate) fn buffer(&mut self, id: ConnectionId) -> &mut Vec<u8> {
         let socket =
             self.sockets.get_mut(&id).expect("sessions and peers are detached before their socket closes");
+        self.sent.packets += u64::from(!matches!(socket.receiver, Some(Receiver::Peer(_))));
         if socket.buffer.len() >= BATCH {
             self.outputs.extend(socket.flush(id));
         } else if socket.buffer.is_empty() {
@@ -118,6 +154,7 @@ impl Context {
     }
 
     pub(crate) fn flush(&mut self) {
+        self.outputs.extend(take(&mut self.needs_sync).then_some(Output::Sync));
         self.outputs.extend(self.written.drain(..).filter_map(|id| self.sockets.get_mut(&id)?.flush(id)));
     }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use hub_engine::{Action, Grants, covers};
 
+use crate::frame::Interest;
 use crate::limits::NAME_MAX;
-use crate::link::Interest;
 use crate::peer::PeerId;
 use crate::session::SessionId;
 use crate::subscription::Subscription;
@@ -52,12 +52,6 @@ impl Index {
             .flatten()
             .filter(|(filter, _)| matches(filter, topic))
     }
-
-    /// Whether other hubs send us the changes of a topic's retained message.
-    pub(crate) fn is_followed(&self, topic: &str) -> bool {
-        self.matching(topic)
-            .any(|(filter, subscribers)| !is_shared(filter) && !subscribers.sessions.is_empty())
-    }
 }
 
 pub(crate) fn matches(filter: &str, topic: &str) -> bool {
@@ -95,7 +89,9 @@ pub fn is_topic(topic: &str) -> bool {
     (1..=NAME_MAX).contains(&topic.len()) && !topic.contains(['+', '#']) && is_text(topic)
 }
 
-pub(crate) fn is_filter(filter: &str) -> bool {
+/// Whether the broker accepts this filter in a SUBSCRIBE.
+#[must_use]
+pub fn is_filter(filter: &str) -> bool {
     let is_level = |(from_end, level): (usize, &str)| {
         level.is_empty() || level == "+" || (level == "#" && from_end == 0) || is_topic(level)
     };

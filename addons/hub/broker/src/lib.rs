@@ -1,4 +1,4 @@
-//! An MQTT 5 and 3.1.1 broker that shares its topics with the brokers of other hubs. `addons/hub/topics.md` states its
+//! An MQTT broker that shares its topics with the brokers of other hubs. `addons/hub/topics.md` states its
 //! guarantees.
 //!
 //! A message takes this path:
@@ -6,24 +6,35 @@
 //! 1. `client` reads a PUBLISH, which `packet` parses.
 //! 2. `message` finds its subscribers in the index of `filter`; `shared` selects one member of each group.
 //! 3. It waits in the queue of each `session` and `peer`, which `backlog` limits.
-//! 4. `packet` writes it to a client. Or it travels on a `link` to another hub, which continues at step 2.
+//! 4. `reply` writes it to a client. Or it travels on a `link` to another hub, which continues at step 2.
 //!
-//! A broker never forwards one hub's messages to another. Grants are checked whenever a message arrives or leaves.
+//! Only retained messages travel via a third hub (`replication`). A message is on disk before it is acknowledged
+//! (`store`), and `loss` reports each one that is given up. Grants are checked whenever a message arrives or leaves.
 
+mod absence;
 mod backlog;
 mod client;
+mod clock;
 mod context;
 mod filter;
+mod frame;
 mod limits;
 mod link;
+mod login;
+mod loss;
 mod message;
 mod packet;
 mod peer;
+mod queue;
+mod replication;
+mod reply;
 mod retained;
 mod session;
 mod shared;
 mod store;
 mod subscription;
+mod system;
+mod will;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -33,16 +44,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::{Client, Owner};
 use crate::context::{Context, Receiver};
-pub use crate::filter::is_topic;
 use crate::filter::{Index, Subscribers};
-use crate::limits::{CLOCK_STEP_MIN, Time};
-use crate::link::Outcome;
+pub use crate::filter::{is_filter, is_topic};
+use crate::frame::{Frame, Outcome};
+use crate::limits::Time;
+pub use crate::login::{Login, NotMqtt};
 use crate::packet::Reason;
 use crate::peer::{Peer, PeerId};
 use crate::retained::Retained;
 use crate::session::{Session, SessionId};
-use crate::store::Key;
 use crate::subscription::Request;
+use crate::system::System;
 
 /// The broker of one hub.
 pub struct Broker {
@@ -59,8 +71,24 @@ pub struct Broker {
     /// The number of filters in `requests`.
     requested_filters: usize,
     retained: Retained,
+    system: System,
     /// Whether waiting jobs may have a connected member now.
     have_groups_changed: bool,
+}
+
+/// The limits that the operator chooses, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct Settings {
+    /// The size of a packet from a client, up to [`hub_engine::PACKET_MAX`].
+    pub size_limit: usize,
+    /// The size of the messages in all queues.
+    pub disk_limit: usize,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { size_limit: limits::SIZE_LIMIT_DEFAULT, disk_limit: limits::DISK_LIMIT_DEFAULT }
+    }
 }
 
 /// A topic with a retained message, or a filter with subscribers.
@@ -75,9 +103,9 @@ pub struct TopicSummary {
 }
 
 impl Broker {
-    /// Starts a broker with the retained messages and persistent sessions of its last run.
+    /// Starts a broker with the retained messages, persistent sessions and queues of its last run.
     #[must_use]
-    pub fn new(start: Start, now: Instant) -> Self {
+    pub fn new(start: Start, settings: Settings, now: Instant) -> Self {
         let mut broker = Self {
             started: (now, start.unix.as_micros() as Time),
             seed: start.seed,
@@ -90,8 +118,10 @@ impl Broker {
             requests: VecDeque::new(),
             requested_filters: 0,
             retained: Retained::new(start.node),
+            system: System::default(),
             have_groups_changed: false,
         };
+        broker.context.settings = settings;
         broker.set_clock(now);
         broker.restore(start.stored);
         broker
@@ -128,7 +158,7 @@ impl Broker {
     fn expire(&mut self) {
         let context = &mut self.context;
         context.deadline = None;
-        self.retained.start_round(&self.index, context);
+        self.retained.start_round(context);
         let silent =
             self.clients.iter_mut().filter_map(|(id, client)| client.is_timed_out(context).then_some(*id));
         for id in silent.collect::<Vec<_>>() {
@@ -142,8 +172,10 @@ impl Broker {
         for id in self.peers.keys().copied().collect::<Vec<_>>() {
             let (peer, context) = self.peer(id);
             peer.handle_timeout(context);
+            self.expire_wills(id);
             self.expire_peer(id);
         }
+        self.update_system();
         self.answer_requests();
     }
 
@@ -151,6 +183,10 @@ impl Broker {
     fn flush(&mut self) {
         if std::mem::take(&mut self.have_groups_changed) {
             self.rebalance();
+        }
+        if std::mem::take(&mut self.context.clock.has_jumped) {
+            let current = self.peers.values().filter(|peer| peer.is_current());
+            current.for_each(|peer| peer.send(&Frame::Heartbeat, &mut self.context));
         }
         while let Some(receiver) = self.context.ready.pop_first() {
             match receiver {
@@ -207,6 +243,9 @@ impl Engine for Broker {
         if let Some(socket) = self.context.sockets.get_mut(&id) {
             socket.unsent = socket.unsent.saturating_sub(bytes);
             self.context.ready.extend(socket.receiver);
+            if !matches!(socket.receiver, Some(Receiver::Peer(_))) {
+                self.context.sent.bytes += bytes as u64;
+            }
         }
     }
 
@@ -218,7 +257,7 @@ impl Engine for Broker {
             Some(Receiver::Session(id)) => {
                 let (session, context) = self.session(id);
                 session.record.grants = grants;
-                session.store(Key::Session(id), &session.record, context);
+                session.store_record(context);
             }
             None => drop(self.clients.entry(id).and_modify(|client| client.grants = grants)),
         }
@@ -239,10 +278,7 @@ impl Engine for Broker {
 
     fn set_wall_clock(&mut self, unix: Duration, now: Instant) {
         self.set_clock(now);
-        let unix = unix.as_micros() as Time;
-        if unix.abs_diff(self.context.wall_clock()) >= CLOCK_STEP_MIN {
-            self.context.clock_step = unix.wrapping_sub(self.context.now).cast_signed();
-        }
+        self.context.clock.observe(unix.as_micros() as Time, self.context.now);
     }
 
     fn poll_output(&mut self, _: Instant) -> Output {

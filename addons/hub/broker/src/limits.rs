@@ -14,17 +14,38 @@ pub(crate) const SUBSCRIBE_TIMEOUT: Time = 3 * SECOND;
 pub(crate) const SESSION_DRAIN_TIMEOUT: Time = SECOND / 4;
 /// Time that publishers wait for a link's queue to drain. It covers a TCP retransmission or a change of path.
 pub(crate) const LINK_DRAIN_TIMEOUT: Time = 2 * SECOND;
-/// Time for which messages are queued for a hub without a link. It covers the reboot of a machine or a router.
+/// Time for which a message waits for a hub without a link, in addition to the expiry interval of its subscribers'
+/// sessions. It covers the reboot of a machine or a router.
 pub(crate) const LINK_GRACE: Time = 600 * SECOND;
-/// Time for which a lost hub's sequence number is kept. It outlasts that hub's queue, so no message arrives twice.
-pub(crate) const LOST_PEER_RETENTION: Time = 6 * LINK_GRACE;
+/// Interval of the search for messages that have waited too long for a hub. Each search reads a whole queue.
+pub(crate) const SWEEP_INTERVAL: Time = 60 * SECOND;
+/// Time for which the sequence number of a lost hub without subscribers is kept, so that no message arrives twice.
+/// It covers a machine that is used only in summer.
+pub(crate) const LOST_PEER_RETENTION: Time = 400 * 86_400 * SECOND;
+/// Sequence numbers that one write to the disk reserves. Messages with QoS 0 use them up without any other write.
+pub(crate) const SEQUENCE_BLOCK: u64 = 1 << 24;
+/// Time without a message from a hub after which the others publish the wills of its clients.
+pub(crate) const WILL_SILENCE: Time = 60 * SECOND;
+/// Interval of heartbeats to a hub that holds our wills. Two of them may be late.
+pub(crate) const HEARTBEAT_INTERVAL: Time = WILL_SILENCE / 3;
+/// Time after which a retained message from one hub is offered to the others. Its own hub has usually reached them by
+/// then, and a topic that changes often needs only one offer.
+pub(crate) const OFFER_DELAY: Time = 10 * SECOND;
+/// Interval of the updates of `$SYS`, as in mosquitto.
+pub(crate) const SYSTEM_INTERVAL: Time = 10 * SECOND;
 /// Time without a link after which a hub's jobs go to other members. A redial is faster and causes no duplicates.
 pub(crate) const JOB_GRACE: Time = 5 * SECOND;
 /// Interval of probes to a hub that has unfinished jobs. TCP only detects a dead machine when it has data to send.
 pub(crate) const JOB_PROBE_INTERVAL: Time = 5 * SECOND;
-/// Largest difference between two clocks that is trusted. It exceeds the delay of any working link.
+/// Largest difference from the clock of an older hub that is trusted. It exceeds the delay of any working link.
 pub(crate) const CLOCK_SKEW_MAX: Time = 60 * SECOND;
 
+/// Default size of a client's packet. Zigbee2MQTT's list of devices has about 10 KB for each of them.
+pub(crate) const SIZE_LIMIT_DEFAULT: usize = 4 << 20;
+/// Default size of all queues: a million sensor readings. A small machine can spare this much disk and memory.
+pub(crate) const DISK_LIMIT_DEFAULT: usize = 256 << 20;
+/// Size of the CONNECT of a device that has not proved its identity yet. Real ones have some hundred bytes.
+pub(crate) const LOGIN_MAX: usize = 16 << 10;
 /// Size of a topic, filter or client ID. Typical ones are about a tenth of this size.
 pub(crate) const NAME_MAX: usize = 1024;
 /// Sessions of a hub, with or without a connection. A large building has fewer devices.
@@ -42,16 +63,16 @@ pub(crate) const IN_FLIGHT_MAX: u16 = 256;
 
 /// Memory for the bookkeeping of a message. It counts towards all sizes below, so that they also limit empty messages.
 pub(crate) const MESSAGE_OVERHEAD: usize = 200;
-/// Size of the queue of a session or link. It holds about 30,000 sensor readings.
+/// Size of a queue at which it takes only messages that are stored. It holds about 30,000 sensor readings.
 pub(crate) const QUEUE_MAX: usize = 8 << 20;
 /// Size of a queue at which its publishers are paused. The rest is room for messages that were already read.
 pub(crate) const QUEUE_PAUSE: usize = 1 << 20;
 /// Size of a queue at which its publishers resume, before the receiver runs out of messages.
 pub(crate) const QUEUE_RESUME: usize = QUEUE_PAUSE / 2;
-/// Total size of all queues above which each queue is limited to [`QUEUE_RESERVE`]. A small machine can spare
-/// this much.
-pub(crate) const QUEUES_MAX: usize = 128 << 20;
-/// Size that a queue may always reach, so that slow subscribers cannot starve the others.
+/// A queue stops growing at this multiple of the free room, so that an absent receiver cannot take all of it
+/// (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998).
+pub(crate) const QUEUE_SHARE: usize = 4;
+/// Size that the queue of a connected receiver may always reach, so that others cannot starve it.
 pub(crate) const QUEUE_RESERVE: usize = 64 << 10;
 /// Size of the retained messages of a hub.
 pub(crate) const RETAINED_MAX: usize = 64 << 20;
@@ -65,9 +86,13 @@ pub(crate) const BATCH: usize = 32 << 10;
 /// Unsent data of a connection at which messages stay in their queue, where they are shared and can expire.
 pub(crate) const SOCKET_WINDOW: usize = 4 * BATCH;
 /// Unsent data at which a client is disconnected: it sends requests and does not read the replies.
-pub(crate) const CLIENT_UNSENT_MAX: usize = 2 * hub_engine::MESSAGE_MAX;
+pub(crate) const CLIENT_UNSENT_MAX: usize = hub_engine::PACKET_MAX + (1 << 20);
 /// Unsent data at which a link is closed. All filters fit, because a new link sends them at once.
-pub(crate) const LINK_UNSENT_MAX: usize = SUBSCRIPTIONS_MAX * NAME_MAX + QUEUE_MAX;
+pub(crate) const LINK_UNSENT_MAX: usize = SUBSCRIPTIONS_MAX * NAME_MAX + hub_engine::LINK_MESSAGE_MAX;
+/// Topics that wait for their offer or copy on one link: as many as a hub can hold.
+pub(crate) const LINK_TOPICS_MAX: usize = RETAINED_MAX / MESSAGE_OVERHEAD;
+/// Size of a node ID from another hub. Real ones have 52 characters.
+pub(crate) const NODE_ID_MAX: usize = 64;
 
 /// Retained topics that are compared with filters before other connections get a turn. This takes milliseconds.
 pub(crate) const SCAN_ROUND: usize = 20_000;
@@ -82,6 +107,7 @@ pub(crate) const OWNER_WILLS_MAX: usize = WILLS_MAX / 4;
 /// Time after which a receiver may delay the others again. A slow subscriber thus costs them 2.5% of their
 /// time.
 pub(crate) const DELAY_RESET_INTERVAL: Time = 10 * SECOND;
-/// Smallest change of the wall clock that counts as a jump. Smaller differences are noise from reading two
-/// clocks.
-pub(crate) const CLOCK_STEP_MIN: Time = SECOND / 100;
+/// Smallest jump of the mesh clock that the other hubs learn at once. Smaller ones wait for the next message.
+pub(crate) const CLOCK_JUMP_MIN: Time = SECOND;
+/// The year 2540, which no machine's clock can show. It keeps a hostile hub from making the mesh clock overflow.
+pub(crate) const CLOCK_CEILING: Time = 1 << 54;

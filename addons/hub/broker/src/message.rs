@@ -1,5 +1,6 @@
 //! An application message, and its path from the publisher into the queues of sessions and other hubs.
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -7,11 +8,13 @@ use hub_engine::Action;
 use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
 use mqtt_protocol_core::mqtt::result_code::PubackReasonCode;
 
+use crate::frame::Item;
 use crate::limits::{MESSAGE_OVERHEAD, Time};
-use crate::link::Item;
+use crate::loss::Loss;
+use crate::peer::PeerId;
 use crate::session::{Delivery, SessionId};
 use crate::shared::Job;
-use crate::{Broker, filter, packet};
+use crate::{Broker, filter, packet, system};
 
 /// A message that is cheap to clone.
 #[derive(Clone)]
@@ -32,6 +35,9 @@ pub(crate) struct Content {
     pub retain: bool,
     #[n(5)]
     pub expires: Option<Time>,
+    /// For a will, its number at the client's hub.
+    #[n(6)]
+    pub will: Option<u64>,
 }
 
 impl Content {
@@ -47,7 +53,7 @@ impl Content {
     /// Whether a subscriber can parse the message.
     pub(crate) fn is_valid(&self) -> bool {
         self.qos <= 2
-            && self.size() <= hub_engine::MESSAGE_MAX + MESSAGE_OVERHEAD
+            && self.size() <= hub_engine::PACKET_MAX + MESSAGE_OVERHEAD
             && filter::is_topic(&self.topic)
             && packet::are_forwardable(&self.properties)
     }
@@ -101,7 +107,7 @@ pub(crate) enum Source {
     /// A client of this hub, with the clock of a retained message. Only messages from this source go to other
     /// hubs and to groups.
     Client(SessionId, Option<Time>),
-    /// A client of another hub.
+    /// A client of another hub, or the hub itself.
     Hub,
     /// A retained message that was published earlier.
     Retained,
@@ -116,14 +122,21 @@ impl Broker {
         message: Message,
         learns_result: bool,
     ) -> PubackReasonCode {
-        if !self.sessions[&session].record.grants.allows(Action::Publish, &message.topic) {
-            self.context.count("dropped_not_authorized");
+        let record = &self.sessions[&session].record;
+        if system::is_bridge_state(&message.topic) {
+            return PubackReasonCode::Success;
+        }
+        if system::is_system(&message.topic) {
+            self.context.lose(&message, Loss::SystemTopic, record);
+            return PubackReasonCode::NotAuthorized;
+        }
+        if !record.grants.allows(Action::Publish, &message.topic) {
+            self.context.lose(&message, Loss::PublishDenied, record);
             return PubackReasonCode::NotAuthorized;
         }
         let message = message.rebase(0, self.context.now);
-        let owner = &self.sessions[&session].record.owner;
         let clock =
-            if message.retain { self.retained.publish(&message, owner, &mut self.context) } else { None };
+            if message.retain { self.retained.publish(&message, record, &mut self.context) } else { None };
         if message.retain && clock.is_none() && learns_result {
             return PubackReasonCode::QuotaExceeded;
         }
@@ -135,14 +148,18 @@ impl Broker {
     pub(crate) fn route(&mut self, message: &Message, source: Source) {
         let is_from_client = matches!(source, Source::Client(..));
         let mut matched = vec![];
-        let mut peers = vec![];
+        // Each hub, with the longest expiry interval of its matching sessions.
+        let mut peers = BTreeMap::<PeerId, u32>::new();
         let mut groups = vec![];
         for (filter, subscribers) in self.index.matching(&message.topic) {
             if filter::is_shared(filter) {
                 groups.extend(is_from_client.then(|| filter.clone()));
                 continue;
             }
-            peers.extend(subscribers.peers.keys().copied());
+            for (id, interest) in subscribers.peers.iter().filter(|_| is_from_client) {
+                let expiry_s = peers.entry(*id).or_default();
+                *expiry_s = interest.expiry_s.max(*expiry_s);
+            }
             matched.extend(subscribers.sessions.iter().filter(|(id, subscription)| match source {
                 Source::Client(publisher, _) => !subscription.no_local || publisher != **id,
                 Source::Hub => true,
@@ -150,14 +167,12 @@ impl Broker {
             }));
         }
         matched.sort_by_key(|(id, _)| **id);
-        peers.retain(|id| is_from_client && self.peers[id].may_receive(message));
-        peers.sort_unstable();
-        peers.dedup();
+        peers.retain(|id, _| self.peers[id].may_receive(message));
         let by_session = matched.chunk_by(|first, second| first.0 == second.0);
         let sessions = by_session.clone().map(|same| &self.sessions[same[0].0]);
         let sessions =
             sessions.filter(|session| session.connection.is_some() && session.may_receive(message));
-        let hubs = peers.iter().map(|id| &self.peers[id]).filter(|peer| peer.link.is_some());
+        let hubs = peers.keys().map(|id| &self.peers[id]).filter(|peer| peer.link.is_some());
         let backlogs = sessions.map(|session| &session.backlog).chain(hubs.map(|peer| &peer.backlog));
         self.context.fast_receivers = backlogs.filter(|backlog| !backlog.is_slow()).count();
         for overlapping in by_session {
@@ -173,9 +188,15 @@ impl Broker {
         }
 
         if let Source::Client(_, clock) = source {
-            for id in peers {
-                let (peer, context) = self.peer(id);
-                peer.offer(Item::Publish(message.clone(), clock), context);
+            for peer in self.peers.values_mut() {
+                let id = peer.id;
+                let publish = |expiry_s: &u32| {
+                    peer.queue_message(Item::Publish(message.clone(), clock), *expiry_s, &mut self.context)
+                };
+                let is_queued = peers.get(&id).is_some_and(publish);
+                if clock.is_some() && !is_queued {
+                    peer.send_copy(&message.topic, &mut self.context);
+                }
             }
         }
         self.context.fast_receivers = 0;

@@ -1,37 +1,34 @@
-//! Retained messages. For each topic, the highest pair of clock and node ID wins; an empty payload is a tombstone.
-//!
-//! A hub keeps the messages that its own clients published, and sends only those to other hubs. It keeps a copy of
-//! another hub's message only while a subscription keeps that copy up to date.
+//! The retained messages of all hubs. For each topic, the highest [`Rank`] wins; an empty payload is a tombstone.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use hub_engine::NodeId;
 use minicbor::{Decode, Encode};
 
 use crate::context::Context;
-use crate::filter::{self, Index};
+use crate::frame::{Provenance, Rank};
 use crate::limits::{
-    CLOCK_SKEW_MAX, EVICTION_INTERVAL, ORIGIN_RETAINED_MAX, OWNER_RETAINED_MAX, RETAINED_MAX, SCAN_ROUND,
-    SUBSCRIPTIONS_MAX, Time,
+    EVICTION_INTERVAL, ORIGIN_RETAINED_MAX, OWNER_RETAINED_MAX, RETAINED_MAX, SCAN_ROUND, Time,
 };
+use crate::loss::Loss;
 use crate::message::Message;
 use crate::store::Key;
+use crate::{filter, peer, session};
 
 #[derive(Default)]
 pub(crate) struct Retained {
-    node: NodeId,
+    pub node: NodeId,
     entries: BTreeMap<String, Entry>,
-    /// The size of the entries, by origin.
+    /// The size of the entries, by [`Entry::account`].
     sizes: BTreeMap<NodeId, usize>,
     next_eviction: Time,
     /// The size of our own entries, by owner.
     owner_sizes: BTreeMap<String, usize>,
     /// The entries that were compared with a filter in this round.
     visited: Cell<usize>,
-    /// The removed filters whose copies are still here.
-    unpruned: BTreeSet<String>,
 }
 
 #[derive(Encode, Decode)]
@@ -40,28 +37,30 @@ pub(crate) struct Entry {
     pub message: Message,
     #[n(1)]
     pub origin: NodeId,
-    /// A hybrid clock: the time of publication, but always later than the clock of the value that it
-    /// replaced.
+    /// The mesh clock at the publication.
     #[n(2)]
     pub clock: Time,
-    /// The clock as the origin sent it, which identifies a repeated message.
+    /// The clock as the origin sent it, which identifies a repeated message of an old hub.
     #[n(3)]
     pub version: Time,
-    /// Whether the origin is gone or no longer has the message. The entry then only serves to detect changes.
+    /// Set only in the state of an old hub, for a copy that it no longer trusted.
     #[n(4)]
     pub is_stale: bool,
     /// The publisher, if it is a client of this hub.
     #[n(5)]
     pub owner: Option<String>,
-    /// Whether the message arrived on request, and not when it was published.
+    /// See [`Provenance::is_presumed`].
+    #[cbor(n(6), default)]
+    pub is_presumed: bool,
+    /// The hub that sent the message, unless that is its origin.
+    #[n(7)]
+    pub supplier: Option<NodeId>,
+    /// Whether the message arrived as a copy, and not as a publication.
     #[cbor(skip)]
     pub is_fetched: bool,
     /// The serial number at the entry's arrival.
     #[cbor(skip)]
     pub serial: u64,
-    /// The serial number at which the origin last repeated the entry.
-    #[cbor(skip)]
-    pub repeated: u64,
 }
 
 impl Entry {
@@ -73,25 +72,41 @@ impl Entry {
             version: clock,
             is_stale: false,
             owner: None,
+            is_presumed: false,
+            supplier: None,
             is_fetched: false,
             serial: 0,
-            repeated: 0,
         }
     }
 
-    fn repeats(&self, held: &Self) -> bool {
-        self.is_fetched && !held.is_stale && self.origin == held.origin && self.version == held.version
+    pub(crate) fn rank(&self) -> Rank {
+        // FNV-1a. The hash only decides between publications of the same microsecond.
+        let hash = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        Rank(self.clock, self.origin.bytes().fold(0x811c_9dc5, hash))
     }
 
-    /// Whether `held` wins over this entry. The messages of one origin arrive in order, so its last message
-    /// is its newest.
-    fn loses_to(&self, held: &Self) -> bool {
-        self.origin != held.origin && (self.clock, &self.origin) < (held.clock, &held.origin)
+    pub(crate) fn compare(&self, held: &Self) -> Ordering {
+        let is_repeated = self.origin == held.origin && self.version == held.version;
+        if is_repeated { Ordering::Equal } else { self.rank().cmp(&held.rank()) }
+    }
+
+    pub(crate) fn provenance(&self) -> Provenance {
+        Provenance { origin: self.origin.clone(), clock: self.clock, is_presumed: self.is_presumed }
+    }
+
+    /// Whether this hub has published or supplied the message.
+    pub(crate) fn is_from(&self, node: &str) -> bool {
+        self.origin == node || self.account() == node
+    }
+
+    /// The hub whose quota the entry uses. A hub cannot use the quota of others by claiming them as the origin.
+    fn account(&self) -> &NodeId {
+        self.supplier.as_ref().unwrap_or(&self.origin)
     }
 
     /// Whether new subscribers receive the message.
     pub(crate) fn is_current(&self, now: Time) -> bool {
-        !self.is_stale && !self.message.payload.is_empty() && !self.message.is_expired(now)
+        !self.message.payload.is_empty() && !self.message.is_expired(now)
     }
 }
 
@@ -101,7 +116,11 @@ impl Retained {
     }
 
     pub(crate) fn is_own(&self, entry: &Entry) -> bool {
-        entry.origin == self.node
+        *entry.account() == self.node
+    }
+
+    pub(crate) fn get(&self, topic: &str) -> Option<&Entry> {
+        self.entries.get(topic)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
@@ -128,76 +147,82 @@ impl Retained {
         has_time
     }
 
-    pub(crate) fn start_round(&mut self, index: &Index, context: &mut Context) {
+    pub(crate) fn start_round(&mut self, context: &mut Context) {
         self.visited.set(0);
         context.ready.append(&mut context.deferred);
-        while self.may_scan(context)
-            && let Some(filter) = self.unpruned.pop_first()
-        {
-            self.prune(&filter, index, context);
-        }
     }
 
     /// Retains a client's message. Returns its clock, or `None` if there is no room.
-    pub(crate) fn publish(&mut self, message: &Message, owner: &str, context: &mut Context) -> Option<Time> {
-        let clock =
-            self.entries.get(&message.topic).map_or(0, |entry| entry.clock + 1).max(context.wall_clock());
-        let entry = Entry { owner: Some(owner.into()), ..Entry::new(message.clone(), &self.node, clock) };
-        self.insert(entry, context).then_some(clock)
+    pub(crate) fn publish(
+        &mut self,
+        message: &Message,
+        client: &session::Record,
+        context: &mut Context,
+    ) -> Option<Time> {
+        let after_held = self.get(&message.topic).map_or(0, |held| held.clock + 1);
+        let clock = context.clock.tick(context.now).max(after_held);
+        let entry =
+            Entry { owner: Some(client.owner.clone()), ..Entry::new(message.clone(), &self.node, clock) };
+        if !self.insert(entry, context) {
+            context.lose(message, Loss::RetainedFull, client);
+            return None;
+        }
+        Some(clock)
     }
 
-    /// Keeps another hub's entry if it wins. Returns the message that subscribers need to be up to date, if any.
-    pub(crate) fn merge(&mut self, entry: Entry, index: &Index, context: &mut Context) -> Option<Message> {
-        let mut is_update = entry.is_current(context.now);
-        if let Some(held) = self.entries.get_mut(&entry.message.topic) {
-            if entry.repeats(held) {
-                held.repeated = context.next_serial();
-                return None;
-            }
-            if entry.loses_to(held) {
-                let needs_correction = !entry.is_fetched && !held.is_stale;
-                return needs_correction.then(|| held.message.clone());
-            }
-            is_update |= !held.message.payload.is_empty();
-        }
+    /// Retains a newer entry from another hub. If there is no room, it still removes the outdated one, and returns
+    /// false.
+    pub(crate) fn replace(&mut self, entry: Entry, sender: &peer::Record, context: &mut Context) -> bool {
         let message = entry.message.clone();
-        let is_fetched = entry.is_fetched;
-        if !index.is_followed(&message.topic) || !self.insert(entry, context) {
+        let is_kept = self.insert(entry, context);
+        if !is_kept {
+            context.lose(&message, Loss::RetainedFull, sender);
             self.remove(&message.topic, context);
         }
-        (is_fetched && is_update).then_some(message)
+        is_kept
     }
 
     fn insert(&mut self, mut entry: Entry, context: &mut Context) -> bool {
         if !self.fits(&entry) && context.now >= self.next_eviction {
             self.next_eviction = context.now + EVICTION_INTERVAL;
-            let now = context.now;
-            let node = self.node.clone();
-            // Another hub must not be able to evict our tombstones.
-            let is_evictable =
-                |held: &Entry| !held.is_current(now) && (held.origin != node || entry.origin == node);
-            self.remove_where(is_evictable, context);
+            self.evict(entry.account(), context);
         }
         if !self.fits(&entry) {
-            context.count("dropped_retained_full");
             return false;
         }
         entry.serial = context.next_serial();
-        context.store(Key::Retained(&entry.message.topic), &entry);
+        let key = Key::Retained(&entry.message.topic);
+        // A sensor's readings with QoS 0 are not acknowledged. A write for each of them would wear out an SD card.
+        if entry.message.qos == 0 {
+            context.store_later(key, &entry)
+        } else {
+            context.store(key, &entry)
+        }
         self.restore(entry);
         true
+    }
+
+    /// Removes the older half of one hub's tombstones and expired messages. The newer ones are more likely to be needed
+    /// against a hub that returns with an outdated value.
+    fn evict(&mut self, account: &str, context: &mut Context) {
+        let spent = self.iter().filter(|entry| entry.account() == account && !entry.is_current(context.now));
+        let mut spent: Vec<_> = spent.map(|entry| (entry.clock, entry.message.clone())).collect();
+        spent.sort_by_key(|(clock, _)| *clock);
+        spent.truncate(spent.len().div_ceil(2));
+        spent.iter().for_each(|(_, message)| self.remove(&message.topic, context));
     }
 
     /// Whether there is room for an entry. Our own messages keep their share regardless of other hubs'
     /// messages.
     fn fits(&self, entry: &Entry) -> bool {
-        let replaced = self.entries.get(&entry.message.topic).filter(|held| held.origin == entry.origin);
+        let replaced =
+            self.entries.get(&entry.message.topic).filter(|held| held.account() == entry.account());
         let growth = entry.message.size().saturating_sub(replaced.map_or(0, |held| held.message.size()));
         let copies = self.sizes.iter().filter(|(origin, _)| **origin != self.node).map(|(_, size)| size);
         let owned = entry.owner.as_ref().and_then(|owner| self.owner_sizes.get(owner)).unwrap_or(&0);
         let freed = replaced.filter(|held| held.owner == entry.owner).map_or(0, |held| held.message.size());
         owned + entry.message.size() <= OWNER_RETAINED_MAX + freed
-            && self.sizes.get(&entry.origin).unwrap_or(&0) + growth <= ORIGIN_RETAINED_MAX
+            && self.sizes.get(entry.account()).unwrap_or(&0) + growth <= ORIGIN_RETAINED_MAX
             && (self.is_own(entry) || copies.sum::<usize>() + growth <= RETAINED_MAX - ORIGIN_RETAINED_MAX)
     }
 
@@ -205,32 +230,9 @@ impl Retained {
         if let Some(owner) = &entry.owner {
             *self.owner_sizes.entry(owner.clone()).or_default() += entry.message.size();
         }
-        *self.sizes.entry(entry.origin.clone()).or_default() += entry.message.size();
+        *self.sizes.entry(entry.account().clone()).or_default() += entry.message.size();
         if let Some(replaced) = self.entries.insert(entry.message.topic.clone(), entry) {
             self.release(replaced);
-        }
-    }
-
-    /// Withholds the entries that their origin has not sent since the serial number `since`.
-    pub(crate) fn mark_stale(&mut self, origin: &str, since: u64, context: &mut Context) {
-        for (topic, entry) in &mut self.entries {
-            if entry.origin == origin && entry.serial.max(entry.repeated) < since && !entry.is_stale {
-                entry.is_stale = true;
-                context.store(Key::Retained(topic), &*entry);
-            }
-        }
-    }
-
-    /// Removes the copies that only a removed filter kept up to date.
-    pub(crate) fn prune(&mut self, filter: &str, index: &Index, context: &mut Context) {
-        if !self.may_scan(context) && self.unpruned.len() < SUBSCRIPTIONS_MAX {
-            self.unpruned.insert(filter.into());
-            return;
-        }
-        let copies =
-            self.matching(filter, "").filter(|entry| !self.is_own(entry)).map(|entry| &entry.message.topic);
-        for topic in copies.filter(|topic| !index.is_followed(topic)).cloned().collect::<Vec<_>>() {
-            self.remove(&topic, context);
         }
     }
 
@@ -242,24 +244,17 @@ impl Retained {
 
     fn remove(&mut self, topic: &str, context: &mut Context) {
         if let Some(entry) = self.entries.remove(topic) {
-            context.delete(Key::Retained(topic));
+            context.delete_later(Key::Retained(topic));
             self.release(entry);
         }
     }
 
     fn release(&mut self, entry: Entry) {
-        if let Some(owner) = entry.owner {
-            *self.owner_sizes.entry(owner).or_default() -= entry.message.size();
+        if let Some(owner) = &entry.owner {
+            *self.owner_sizes.entry(owner.clone()).or_default() -= entry.message.size();
             self.owner_sizes.retain(|_, size| *size > 0);
         }
-        *self.sizes.entry(entry.origin).or_default() -= entry.message.size();
+        *self.sizes.entry(entry.account().clone()).or_default() -= entry.message.size();
         self.sizes.retain(|_, size| *size > 0);
     }
-}
-
-/// Converts the clock of an entry from a hub whose own clock read `sent`. If that is wrong, only the entry's age counts.
-pub(crate) fn local_clock(version: Time, sent: Time, now: Time) -> Time {
-    let is_wrong = sent.abs_diff(now) > CLOCK_SKEW_MAX;
-    let clock = if is_wrong { version.saturating_add(now).saturating_sub(sent) } else { version };
-    clock.min(now + CLOCK_SKEW_MAX)
 }

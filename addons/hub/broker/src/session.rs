@@ -1,6 +1,7 @@
 //! A client's session, and its queue of messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 use std::mem::take;
 
 use hub_engine::{Action, ConnectionId, Grants};
@@ -10,12 +11,15 @@ use mqtt_protocol_core::mqtt::packet::FixedHeader;
 use crate::backlog::Backlog;
 use crate::context::{Context, Receiver};
 use crate::limits::{EVICTION_INTERVAL, SESSION_DRAIN_TIMEOUT, Time};
+use crate::loss::Loss;
 use crate::message::Message;
-use crate::packet::{Dialect, SUCCESS};
+use crate::packet::{Acknowledgement, Dialect, Reason};
+use crate::reply::SUCCESS;
 use crate::retained::Retained;
 use crate::shared::{Job, Ticket};
 use crate::store::Key;
 use crate::subscription::{Replay, Subscription};
+use crate::will::Will;
 
 pub(crate) type SessionId = u64;
 
@@ -32,8 +36,11 @@ pub(crate) struct Session {
     /// The size of `queue` and `in_flight`.
     pub backlog: Backlog,
     pub queue: VecDeque<Delivery>,
-    /// Whether the session is in the store. A session that starts without an expiry interval is never stored.
-    pub is_stored: bool,
+    /// Whether the session survives a restart. If it has started without an expiry interval, only its will and its
+    /// jobs are stored.
+    pub is_persistent: bool,
+    /// Whether `record` is in the store.
+    has_stored_record: bool,
     in_flight: BTreeMap<u16, Delivery>,
     last_packet_id: u16,
     next_eviction: Time,
@@ -57,13 +64,10 @@ pub(crate) struct Record {
     pub disconnected: Option<Time>,
 }
 
-#[derive(Encode, Decode)]
-pub(crate) struct Will {
-    /// The will's message. Its expiry counts from time 0.
-    #[n(0)]
-    pub message: Message,
-    #[n(1)]
-    pub delay_s: u32,
+impl fmt::Display for Record {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(to, "the client {:?} of {}", self.client_id, self.owner)
+    }
 }
 
 /// A message on its way to one session.
@@ -107,6 +111,12 @@ impl Delivery {
         self.message.size() + size_of_val(self.identifiers.as_slice())
     }
 
+    /// Whether the delivery waits for a disconnected session. A will does so at any QoS, because it may be published
+    /// at the hub's start, before any client is back.
+    fn waits(&self) -> bool {
+        self.qos > 0 || self.message.will.is_some()
+    }
+
     /// Adds another matching subscription of the same session.
     pub(crate) fn merge(&mut self, subscription: &Subscription) {
         self.qos = self.qos.max(self.message.qos.min(subscription.qos));
@@ -116,18 +126,29 @@ impl Delivery {
 }
 
 impl Session {
-    pub(crate) fn new(id: SessionId, record: Record, is_stored: bool) -> Self {
-        Self { id, record, is_stored, ..Self::default() }
+    pub(crate) fn new(id: SessionId, record: Record, is_persistent: bool) -> Self {
+        Self { id, record, is_persistent, ..Self::default() }
+    }
+
+    /// Brings the stored record up to date.
+    pub(crate) fn store_record(&mut self, context: &mut Context) {
+        let is_needed = self.is_persistent || self.record.will.is_some();
+        if is_needed {
+            context.store(Key::Session(self.id), &self.record);
+        } else if self.has_stored_record {
+            context.delete(Key::Session(self.id));
+        }
+        self.has_stored_record = is_needed;
     }
 
     pub(crate) fn store(&self, key: Key<'_>, value: impl Encode<()>, context: &mut Context) {
-        if self.is_stored {
+        if self.is_persistent {
             context.store(key, value);
         }
     }
 
     pub(crate) fn delete(&self, key: Key<'_>, context: &mut Context) {
-        if self.is_stored {
+        if self.is_persistent {
             context.delete(key);
         }
     }
@@ -137,11 +158,13 @@ impl Session {
     }
 
     pub(crate) fn fits(&self, delivery: &Delivery, context: &Context) -> bool {
-        self.backlog.fits(delivery.size(), self.connection.is_some(), context)
+        let may_grow = !self.backlog.is_long() || (self.is_persistent && delivery.waits());
+        (may_grow && self.backlog.fits(delivery.size(), context))
+            || (self.connection.is_some() && self.backlog.is_short())
     }
 
     pub(crate) fn enqueue(&mut self, delivery: Delivery, context: &mut Context) {
-        if self.connection.is_none() && delivery.qos == 0 {
+        if self.connection.is_none() && !delivery.waits() {
             return context.count("dropped_offline");
         }
         if !self.fits(&delivery, context) && context.now >= self.next_eviction {
@@ -150,10 +173,13 @@ impl Session {
             // Expired messages stay if the client or another hub waits to complete them.
             let is_useless =
                 |held: &Delivery| held.message.is_expired(now) && held.packet_id == 0 && held.job.is_none();
-            self.extract(is_useless, context).iter().for_each(|_| context.count("dropped_expired"));
+            for expired in self.extract(is_useless, context) {
+                context.lose(&expired.message, Loss::Expired, &self.record);
+            }
         }
         if !self.fits(&delivery, context) {
-            return context.count("dropped_queue_full");
+            let loss = if self.backlog.fits(delivery.size(), context) { Loss::Slow } else { Loss::DiskLimit };
+            return context.lose(&delivery.message, loss, &self.record);
         }
         self.push(delivery, context);
     }
@@ -161,9 +187,7 @@ impl Session {
     fn push(&mut self, mut delivery: Delivery, context: &mut Context) {
         delivery.serial = context.next_serial();
         self.backlog.add(delivery.size(), context);
-        if delivery.qos > 0 {
-            self.store_delivery(&delivery, context);
-        }
+        self.store_delivery(&delivery, context);
         self.queue.push_back(delivery);
         if let Some((connection, _)) = self.connection {
             self.backlog.push_back(connection, SESSION_DRAIN_TIMEOUT, context);
@@ -183,9 +207,12 @@ impl Session {
                 break;
             };
             let result = self.send(&mut delivery, context);
-            context.count(result.err().unwrap_or("messages_delivered"));
+            match result {
+                Ok(()) => context.count("messages_delivered"),
+                Err(loss) => context.lose(&delivery.message, loss, &self.record),
+            }
             if result.is_ok() && delivery.qos > 0 {
-                self.store_delivery(&delivery, context);
+                self.store_packet_id(&delivery, context);
                 self.in_flight.insert(delivery.packet_id, delivery);
             } else {
                 self.forget(&delivery, context);
@@ -201,7 +228,7 @@ impl Session {
     /// Refills an empty queue with one retained message, so that a replay of any length fits.
     fn replay(&mut self, retained: &Retained, context: &mut Context) {
         while self.queue.is_empty()
-            && self.backlog.fits(0, true, context)
+            && (self.backlog.is_short() || (!self.backlog.is_long() && self.backlog.fits(0, context)))
             && let Some((filter, mut replay)) = self.replays.pop_first()
         {
             if !retained.may_scan(context) {
@@ -217,9 +244,9 @@ impl Session {
         }
     }
 
-    /// Sends one delivery. The error names the counter for the dropped message.
-    fn send(&mut self, delivery: &mut Delivery, context: &mut Context) -> Result<(), &'static str> {
-        let (to, dialect) = self.connection.ok_or("dropped_offline")?;
+    /// Sends one delivery to the connected client.
+    fn send(&mut self, delivery: &mut Delivery, context: &mut Context) -> Result<(), Loss> {
+        let (to, dialect) = self.connection.ok_or(Loss::SessionEnded)?;
         let is_duplicate = delivery.packet_id != 0;
         let now = context.now;
         if delivery.is_received {
@@ -227,10 +254,10 @@ impl Session {
             return Ok(());
         }
         if !self.may_receive(&delivery.message) {
-            return Err("dropped_not_authorized");
+            return Err(Loss::SubscribeDenied);
         }
         if !is_duplicate && delivery.message.is_expired(now) {
-            return Err("dropped_expired");
+            return Err(Loss::Expired);
         }
         while delivery.qos > 0
             && (delivery.packet_id == 0 || self.in_flight.contains_key(&delivery.packet_id))
@@ -239,20 +266,34 @@ impl Session {
             delivery.packet_id = self.last_packet_id;
         }
         let is_sent = dialect.publish(context.buffer(to), delivery, is_duplicate, now);
-        if is_sent { Ok(()) } else { Err("dropped_too_large") }
+        if is_sent { Ok(()) } else { Err(Loss::TooLarge) }
     }
 
-    /// Handles a PUBREC.
-    pub(crate) fn handle_received(&mut self, packet_id: u16, context: &mut Context) {
-        let delivery = self.in_flight.get_mut(&packet_id).filter(|delivery| delivery.qos == 2);
-        let Some((delivery, (connection, dialect))) = delivery.zip(self.connection) else { return };
-        delivery.is_received = true;
-        self.store_delivery(&self.in_flight[&packet_id], context);
-        dialect.acknowledge(context.buffer(connection), FixedHeader::Pubrel, packet_id, SUCCESS);
+    /// Returns the ticket of another hub's job that is now finished. Ignores an unknown ID, which a client may repeat
+    /// after it has reconnected.
+    pub(crate) fn handle_acknowledgement(
+        &mut self,
+        kind: Acknowledgement,
+        packet_id: u16,
+        context: &mut Context,
+    ) -> Result<Option<Ticket>, Reason> {
+        let delivery = self.in_flight.get_mut(&packet_id);
+        let Some((delivery, (connection, dialect))) = delivery.zip(self.connection) else { return Ok(None) };
+        match (kind, delivery.qos, delivery.is_received) {
+            (Acknowledgement::Pubrec, 2, _) => {
+                delivery.is_received = true;
+                self.store_delivery(&self.in_flight[&packet_id], context);
+                dialect.acknowledge(context.buffer(connection), FixedHeader::Pubrel, packet_id, SUCCESS);
+                Ok(None)
+            }
+            (Acknowledgement::Puback, 1, _)
+            | (Acknowledgement::FailedPubrec, 2, false)
+            | (Acknowledgement::Pubcomp, 2, true) => Ok(self.complete(packet_id, context)),
+            _ => Err(Reason::ProtocolError),
+        }
     }
 
-    /// Handles the last acknowledgement of a message. Returns its ticket if it is another hub's job.
-    pub(crate) fn handle_completed(&mut self, packet_id: u16, context: &mut Context) -> Option<Ticket> {
+    fn complete(&mut self, packet_id: u16, context: &mut Context) -> Option<Ticket> {
         let delivery = self.in_flight.remove(&packet_id)?;
         self.forget(&delivery, context);
         context.ready.insert(Receiver::Session(self.id));
@@ -263,7 +304,7 @@ impl Session {
     pub(crate) fn detach(&mut self, context: &mut Context) {
         self.connection = None;
         self.record.disconnected.get_or_insert(context.now);
-        self.store(Key::Session(self.id), &self.record, context);
+        self.store_record(context);
         self.queue.extend(take(&mut self.in_flight).into_values());
         self.queue.make_contiguous().sort_by_key(|delivery| delivery.serial);
     }
@@ -280,14 +321,31 @@ impl Session {
         selected
     }
 
-    fn store_delivery(&self, delivery: &Delivery, context: &mut Context) {
-        self.store(Key::Delivery(self.id, delivery.serial), delivery, context);
+    /// Whether a delivery is in the store. A job always is, because it must find another member after a crash.
+    fn stores(&self, delivery: &Delivery) -> bool {
+        (self.is_persistent && delivery.waits()) || (delivery.job.is_some() && delivery.message.qos > 0)
     }
 
+    fn store_delivery(&self, delivery: &Delivery, context: &mut Context) {
+        if self.stores(delivery) {
+            context.store(Key::Delivery(self.id, delivery.serial), delivery);
+        }
+    }
+
+    /// A client recognises a repeated QoS 2 message only by its packet ID. With QoS 1, a new ID does no harm.
+    fn store_packet_id(&self, delivery: &Delivery, context: &mut Context) {
+        if delivery.qos == 2 {
+            self.store_delivery(delivery, context);
+        } else if self.stores(delivery) {
+            context.store_later(Key::Delivery(self.id, delivery.serial), delivery);
+        }
+    }
+
+    /// After a crash, a QoS 1 message or a PUBREL may be repeated. MQTT allows both.
     fn forget(&mut self, delivery: &Delivery, context: &mut Context) {
         self.backlog.remove(delivery.size(), context);
-        if delivery.qos > 0 {
-            self.delete(Key::Delivery(self.id, delivery.serial), context);
+        if self.stores(delivery) {
+            context.delete_later(Key::Delivery(self.id, delivery.serial));
         }
     }
 }

@@ -10,7 +10,8 @@ use minicbor::{Decode, Encode};
 
 use crate::Broker;
 use crate::context::Receiver;
-use crate::link::{Item, Outcome};
+use crate::frame::{Item, Outcome};
+use crate::loss::Loss;
 use crate::message::Message;
 use crate::peer::{Absence, PeerId};
 use crate::session::Delivery;
@@ -60,16 +61,19 @@ impl Broker {
                 session.enqueue(delivery, context);
             }
             Some(Receiver::Peer(id)) => {
+                let interest = self.index.get(&job.group).and_then(|subscribers| subscribers.peers.get(&id));
+                let expiry_s = interest.map_or(0, |interest| interest.expiry_s);
                 let (peer, context) = self.peer(id);
                 if peer.link.is_none() {
                     job.refusals.clear();
                 }
-                peer.assign(message, job, must_wait, context);
+                let item = Item::Job(message.clone(), job.group.clone(), must_wait);
+                peer.assign(item, job, expiry_s, context);
             }
             None if matches!(job.ticket, Some(Ticket(_, Some(_)))) => {
                 self.settle(job.ticket, Outcome::Refused)
             }
-            None => self.context.count("dropped_no_member"),
+            None => self.context.lose(message, Loss::NoMember, format_args!("the group {:?}", job.group)),
         }
     }
 
@@ -123,7 +127,10 @@ impl Broker {
                 deliveries.into_iter().for_each(|delivery| self.reassign(delivery));
             }
         }
-        let lost = self.peers.values().filter(|peer| matches!(peer.absence, Some((_, Absence::Long))));
+        let lost = self
+            .peers
+            .values()
+            .filter(|peer| matches!(peer.absence, Some((_, Absence::Long | Absence::Gone))));
         let jobs = lost.flat_map(|peer| peer.jobs.iter().map(|(sequence, job)| (peer.id, *sequence, job)));
         let movable = jobs.filter(|(_, _, (message, job))| {
             message.qos == 1 && !self.members(message, job, true).is_empty()
@@ -151,10 +158,10 @@ impl Broker {
         peers.any(|(id, interest)| interest.connected > 0 && self.peers[id].link.is_some())
     }
 
-    /// Finds another member for a delivery that its session will not complete.
+    /// Finds another member for a job that its session will not complete.
     pub(crate) fn reassign(&mut self, mut delivery: Delivery) {
         match delivery.job.take() {
-            None => self.context.count("dropped_session_ended"),
+            None => {}
             Some(job) if is_bound(&delivery) => self.settle(job.ticket, Outcome::Finished),
             Some(job)
                 if self.is_held_by_origin(&job) && self.members(&delivery.message, &job, true).is_empty() =>
@@ -176,18 +183,25 @@ impl Broker {
         self.dispatch(&message, job);
     }
 
-    /// Takes back the jobs below a sequence number from a hub that will never report their outcome.
-    pub(crate) fn abandon_jobs(&mut self, id: PeerId, below: u64) {
-        let jobs =
-            self.peers[&id].jobs.range(..below).map(|(sequence, (message, _))| (*sequence, message.qos));
-        for (sequence, qos) in jobs.collect::<Vec<_>>() {
-            self.handle_outcome(id, sequence, if qos == 1 { Outcome::Returned } else { Outcome::Finished });
+    /// Takes jobs back from a hub that will never report their outcome. `select` gets the sequence number and the
+    /// group of each job.
+    pub(crate) fn abandon_jobs(&mut self, id: PeerId, select: impl Fn(u64, &str) -> bool) {
+        let jobs = self.peers[&id].jobs.iter().filter(|(sequence, (_, job))| select(**sequence, &job.group));
+        let jobs: Vec<_> = jobs.map(|(sequence, (message, _))| (*sequence, message.clone())).collect();
+        for (sequence, message) in jobs {
+            let (peer, context) = self.peer(id);
+            if message.qos == 2 && sequence < peer.first_fresh {
+                context.lose(&message, Loss::Unconfirmed, &peer.record);
+                self.handle_outcome(id, sequence, Outcome::Finished);
+            } else {
+                self.handle_outcome(id, sequence, Outcome::Returned);
+            }
         }
     }
 }
 
 /// Whether the member may have received the message with QoS 2. If so, no other member may receive it (MQTT
 /// 5, section 4.8.2).
-fn is_bound(delivery: &Delivery) -> bool {
+pub(crate) fn is_bound(delivery: &Delivery) -> bool {
     delivery.qos == 2 && delivery.packet_id != 0
 }

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use hub_engine::{Bytes, Output};
 use minicbor::{Decode, Encode, decode};
 
-use crate::Broker;
-use crate::peer::{Absence, Peer, PeerId};
+use crate::frame::Item;
+use crate::peer::{Peer, PeerId};
 use crate::retained::Entry;
 use crate::session::{self, Delivery, Session, SessionId};
+use crate::{Broker, system};
 
 /// Encoded keys sort by their variant's number, so sessions and peers are restored before their parts.
 #[derive(Clone, Copy, Encode, Decode)]
@@ -28,9 +29,15 @@ pub(crate) enum Key<'a> {
     Interest(#[n(0)] PeerId, #[b(1)] &'a str),
     #[n(6)]
     Retained(#[b(0)] &'a str),
-    /// A message that waits for a link, by sequence number.
+    /// An item in the queue of an old hub, whose sequence numbers did not survive a restart.
     #[n(7)]
+    Unnumbered(#[n(0)] PeerId, #[n(1)] u64),
+    /// An item for a peer, by sequence number.
+    #[n(8)]
     Queued(#[n(0)] PeerId, #[n(1)] u64),
+    /// The will of a peer's client, by number, and whether we have published it.
+    #[n(9)]
+    Will(#[n(0)] PeerId, #[n(1)] u64),
 }
 
 impl Broker {
@@ -40,7 +47,9 @@ impl Broker {
                 self.context.outputs.push_back(Output::Store { key, value: None });
             }
         }
-        self.sessions.values_mut().for_each(|session| session.detach(&mut self.context));
+        for session in self.sessions.values_mut() {
+            session.detach(&mut self.context);
+        }
         self.expire();
     }
 
@@ -63,26 +72,36 @@ impl Broker {
                 self.add_subscription(self.sessions.get(&id)?.id, filter, decode(value).ok()?)
             }
             Key::Delivery(id, _) => {
-                let session = self.sessions.get_mut(&id)?;
                 let delivery = decode::<Delivery>(value).ok()?;
+                // A job may belong to a session that has ended with the last run. This stand-in passes it on.
+                let ended = || Session::new(id, session::Record::default(), true);
+                let session = self.sessions.entry(id).or_insert_with(ended);
                 session.backlog.add(delivery.size(), &mut self.context);
                 session.queue.push_back(delivery);
             }
             Key::Unreleased(id, packet_id) => self.sessions.get_mut(&id)?.unreleased.extend([packet_id]),
             Key::Peer(id) => {
-                let peer = self.peers.entry(id).or_insert(Peer::new(id, decode(value).ok()?, self.seed));
-                peer.absence = Some((self.context.now, Absence::Short));
+                let peer = Peer::new(id, decode(value).ok()?, self.seed, self.context.now);
+                self.context.clock.observe(peer.record.clock, self.context.now);
+                self.peers.insert(id, peer);
             }
             Key::Interest(id, filter) => {
                 self.handle_interest(self.peers.get(&id)?.id, filter, decode(value).ok()?)
             }
-            Key::Queued(id, _) => {
-                self.context.delete(key);
-                self.peers.get_mut(&id)?.enqueue(decode(value).ok()?, &mut self.context);
-            }
             Key::Retained(topic) => {
-                let is_needed = |entry: &Entry| self.retained.is_own(entry) || self.index.is_followed(topic);
-                self.retained.restore(decode(value).ok().filter(is_needed)?);
+                let is_valid = |entry: &Entry| !entry.is_stale && !system::is_system(topic);
+                let entry = decode(value).ok().filter(is_valid)?;
+                self.context.clock.observe(entry.clock, self.context.now);
+                self.retained.restore(entry);
+            }
+            Key::Unnumbered(id, _) => {
+                self.context.delete(key);
+                self.peers.get_mut(&id)?.enqueue(decode::<Item>(value).ok()?, &mut self.context);
+            }
+            Key::Queued(id, _) => self.peers.get_mut(&id)?.restore(decode(value).ok()?, &mut self.context),
+            Key::Will(id, number) => {
+                let (will, is_published) = decode(value).ok()?;
+                self.peers.get_mut(&id)?.wills.insert(number, will, is_published);
             }
         }
         Some(())

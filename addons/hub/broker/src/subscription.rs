@@ -1,7 +1,8 @@
 //! SUBSCRIBE and UNSUBSCRIBE.
 //!
 //! 1. The subscription enters the index and receives new messages at once.
-//! 2. The other hubs receive the filter and a barrier. They send their retained messages, then confirm the barrier.
+//! 2. The other hubs receive the filter and a barrier. They store the filter, bring our retained messages up to
+//!    date, and confirm the barrier.
 //! 3. After all confirmations or a timeout, the client receives SUBACK and then a replay of the retained messages.
 
 use hub_engine::{Action, ConnectionId};
@@ -11,8 +12,8 @@ use mqtt_protocol_core::mqtt::result_code::{SubackReasonCode, UnsubackReasonCode
 
 use crate::client::Client;
 use crate::context::Receiver;
-use crate::limits::{OWNER_SUBSCRIPTIONS_MAX, SUBSCRIBE_TIMEOUT, SUBSCRIPTIONS_MAX, Time};
-use crate::link::{Frame, Interest};
+use crate::frame::{Frame, Interest};
+use crate::limits::{NAME_MAX, OWNER_SUBSCRIPTIONS_MAX, SUBSCRIBE_TIMEOUT, SUBSCRIPTIONS_MAX, Time};
 use crate::packet::Reason;
 use crate::retained::Retained;
 use crate::session::{Delivery, SessionId};
@@ -87,7 +88,7 @@ impl Broker {
             let options = entry.sub_opts();
             let earlier = self.index.get(filter).and_then(|subscribers| subscribers.sessions.get(&session));
             if let Some(refusal) = self.refusal(session, filter, earlier.is_none()) {
-                self.context.count("subscriptions_refused");
+                self.report_refusal(session, filter, refusal);
                 codes.push(refusal as u8);
                 continue;
             }
@@ -97,8 +98,8 @@ impl Broker {
             let awaits_replay = wants_retained && (is_new || options.rh() == RetainHandling::SendRetained);
             let subscription = Subscription {
                 qos: options.qos() as u8,
-                no_local: options.nl(),
-                retain_as_published: options.rap(),
+                no_local: options.nl() || client.dialect.is_bridge,
+                retain_as_published: options.rap() || client.dialect.is_bridge,
                 wants_retained,
                 identifier,
                 awaits_replay,
@@ -139,6 +140,20 @@ impl Broker {
         }
     }
 
+    fn report_refusal(&mut self, session: SessionId, filter: &str, refusal: SubackReasonCode) {
+        let (session, context) = self.session(session);
+        let reason = if refusal == SubackReasonCode::NotAuthorized {
+            "the access policy or the device's rules allow none of its topics"
+        } else if refusal == SubackReasonCode::QuotaExceeded {
+            "there are too many subscriptions"
+        } else {
+            "the filter is not valid"
+        };
+        context.count("subscriptions_refused");
+        let detail = format!("filter {:?}", &filter[..filter.floor_char_boundary(NAME_MAX)]);
+        context.inform(format!("refused a subscription of {}: {reason}", session.record), detail);
+    }
+
     pub(crate) fn subscriptions(&self) -> usize {
         self.owners.values().map(|owner| owner.subscriptions).sum()
     }
@@ -148,17 +163,22 @@ impl Broker {
         self.index.update(filter, |subscribers| subscribers.sessions.insert(id, subscription));
         if session.filters.insert(filter.into()) {
             self.owners.entry(session.record.owner.clone()).or_default().subscriptions += 1;
-            self.advertise(filter);
         }
+        self.advertise(filter);
+        self.follow_system(filter);
     }
 
     /// Sends the SUBACKs that no longer have to wait.
     pub(crate) fn answer_requests(&mut self) {
-        while let Some(&Request { barrier, deadline, .. }) = self.requests.front() {
+        while let Some(&Request { barrier, deadline, ref replays, .. }) = self.requests.front() {
+            // A hub that has just started may hold outdated retained messages until its links are back.
+            let awaits_links = !replays.is_empty()
+                && self.peers.values().any(|peer| peer.link.is_none())
+                && !self.context.is_due(self.started.1 + SUBSCRIBE_TIMEOUT);
             let links = self.peers.values_mut().filter_map(|peer| peer.link.as_mut());
             let awaited: Vec<_> =
                 links.filter(|link| (link.missed..barrier).contains(&link.confirmed)).collect();
-            if !awaited.is_empty()
+            if (awaits_links || !awaited.is_empty())
                 && self.requested_filters <= SUBSCRIPTIONS_MAX
                 && !self.context.is_due(deadline)
             {
@@ -179,15 +199,16 @@ impl Broker {
         }
         let subscribed = request.barrier;
         let started = self.context.next_serial();
-        for filter in request.replays {
-            let replay = self.index.update(&filter, |subscribers| {
+        for filter in &request.replays {
+            let replay = self.index.update(filter, |subscribers| {
                 let subscription = subscribers.sessions.get_mut(&session.id)?;
                 subscription.awaits_replay = false;
                 Some(Replay { subscription: *subscription, last_topic: String::new(), subscribed, started })
             });
-            session.replays.extend(replay.map(|replay| (filter, replay)));
+            session.replays.extend(replay.map(|replay| (filter.clone(), replay)));
         }
         self.context.ready.insert(Receiver::Session(session.id));
+        self.replay_system(request.session, &request.replays);
     }
 
     pub(crate) fn unsubscribe(&mut self, id: SessionId, filter: &str) -> UnsubackReasonCode {
@@ -201,15 +222,17 @@ impl Broker {
         self.owners.entry(owner).or_default().subscriptions -= 1;
         self.index.update(filter, |subscribers| subscribers.sessions.remove(&id));
         self.advertise(filter);
-        self.retained.prune(filter, &self.index, &mut self.context);
         UnsubackReasonCode::Success
     }
 
-    /// Advertises the shared subscriptions of a session that has connected or disconnected.
-    pub(crate) fn advertise_groups(&mut self, id: SessionId) {
-        let groups = self.sessions[&id].filters.iter().filter(|filter| filter::is_shared(filter));
-        for group in groups.cloned().collect::<Vec<_>>() {
-            self.advertise(&group);
+    /// Advertises the shared subscriptions of a session that has connected or disconnected. If its expiry interval is
+    /// no longer `earlier_expiry_s`, advertises all of them.
+    pub(crate) fn advertise_session(&mut self, id: SessionId, earlier_expiry_s: u32) {
+        let session = &self.sessions[&id];
+        let has_changed = session.record.expiry_s != earlier_expiry_s;
+        let filters = session.filters.iter().filter(|filter| has_changed || filter::is_shared(filter));
+        for filter in filters.cloned().collect::<Vec<_>>() {
+            self.advertise(&filter);
         }
     }
 
@@ -224,6 +247,8 @@ impl Broker {
         let is_connected =
             |id: &&SessionId| filter::is_shared(filter) && self.sessions[*id].connection.is_some();
         let connected = subscribers.sessions.keys().filter(is_connected).count() as u16;
-        Interest { sessions: subscribers.sessions.len() as u16, connected }
+        let queueing = subscribers.sessions.iter().filter(|(_, subscription)| subscription.qos > 0);
+        let expiry_s = queueing.map(|(id, _)| self.sessions[id].record.expiry_s).max().unwrap_or(0);
+        Interest { sessions: subscribers.sessions.len() as u16, connected, expiry_s }
     }
 }

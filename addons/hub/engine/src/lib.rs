@@ -3,17 +3,21 @@
 //! Both are an [`Engine`]. They see only connections, to programs and to the same engine of other hubs, so the same
 //! code runs in `hopmesh-hub` and in the simulator.
 
+mod commits;
 mod grants;
 
 pub use bytes::Bytes;
+pub use commits::{Changes, Commits};
 pub use grants::{Action, Grants, covers};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Maximum size of a message from a program, in bytes. Camera stills fit; files belong on a TCP connection.
+/// Maximum size of a message on a channel, in bytes. Camera stills fit; files belong on a TCP connection.
 pub const MESSAGE_MAX: usize = 1 << 20;
+/// The highest setting for the size of an MQTT packet, in bytes. A larger one would block a slow link for minutes.
+pub const PACKET_MAX: usize = 10 << 20;
 /// Maximum size of a message between hubs, in bytes: a program's message and an envelope.
-pub const LINK_MESSAGE_MAX: usize = MESSAGE_MAX + (64 << 10);
+pub const LINK_MESSAGE_MAX: usize = PACKET_MAX + (64 << 10);
 
 /// A state machine of the hub. After each `handle_*`, call [`Engine::poll_output`] until it returns [`Output::Wait`].
 ///
@@ -59,16 +63,31 @@ pub enum Output {
     Resume(ConnectionId),
     /// Send the waiting messages and close. The engine has already forgotten the connection.
     Close(ConnectionId),
-    /// Store a value for [`Start::stored`], or delete it. All changes between two `Wait`s are written
-    /// atomically, and before any message of the same round is sent.
+    /// Store a value for [`Start::stored`], or delete it. Changes reach the disk in order, and those of a round
+    /// (between two `Wait`s) atomically. Without [`Output::Sync`], a crash loses those of the last second.
     Store {
         /// Chosen by the engine.
         key: Bytes,
         /// `None` deletes the key.
         value: Option<Bytes>,
     },
+    /// Delay the `Send`s and `Close`s of this round and of later ones until this round's changes are on disk.
+    Sync,
+    /// Tell the operator. The hub combines repetitions.
+    Report(Report),
     /// Nothing more to do until the next input, or until this deadline.
     Wait(Option<Instant>),
+}
+
+/// A line for the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Report {
+    /// The event, and the remedy for a problem. It is the same in each repetition.
+    pub text: String,
+    /// The part that differs between repetitions, such as a topic. It may be empty.
+    pub detail: String,
+    /// Whether the operator should act, so that `hub status` shows it too.
+    pub is_problem: bool,
 }
 
 /// The inputs of an engine's constructor.
@@ -80,7 +99,7 @@ pub struct Start {
     pub seed: u64,
     /// The wall clock at the start, since 1970. Clocks of different machines may disagree.
     pub unix: Duration,
-    /// The values of [`Output::Store`] from earlier runs. After a power failure, the last second may be missing.
+    /// The values of [`Output::Store`] from earlier runs.
     pub stored: BTreeMap<Bytes, Bytes>,
 }
 
@@ -96,8 +115,8 @@ pub type NodeId = String;
 pub enum Identity {
     /// The hub of another node.
     Hub(NodeId),
-    /// A program. For the broker, this is its owner: `uid:1000`, `node:ID` or `guest:NAME@ID`. For the
-    /// switch, it is the name that its token was issued for.
+    /// A program. For the broker, this is its owner: `uid:1000`, `node:ID`, `guest:NAME@ID` or
+    /// `device:NAME`. For the switch, it is the name that its token was issued for.
     Program(String),
 }
 

@@ -1,22 +1,28 @@
-//! Runs one [`Engine`] of several hubs in virtual time, with delay, partitions and crashes.
+//! Runs one [`Engine`] of several hubs in virtual time, with delay, partitions, crashes and lost writes.
 //!
 //! Links behave like TCP: messages arrive in order, and those in flight are lost when a link fails. Tests act as the
-//! programs. A seed always gives the same result.
+//! programs. The disk runs the hub's real group commits. A seed always gives the same result.
+
+mod hub;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use hub_engine::{Bytes, ConnectionId, Engine, Grants, Identity, NodeId, Output, Start};
+use hub_engine::{Bytes, Commits, ConnectionId, Engine, Grants, Identity, NodeId, Output, Report, Start};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
+use crate::hub::Hub;
+
 /// The wall clock at the start of a simulation.
-const UNIX: Duration = Duration::from_secs(1_800_000_000);
+pub const UNIX: Duration = Duration::from_secs(1_800_000_000);
 
 /// Hubs, numbered from 0, with their links and programs.
 pub struct Mesh<E> {
     /// The one-way delay of links. Each message takes up to 50% longer.
     pub delay: Duration,
+    /// The longest time that a commit takes.
+    pub disk_delay: Duration,
     hubs: Vec<Hub<E>>,
     ends: BTreeMap<ConnectionId, End>,
     create: Box<dyn Fn(Start, Instant) -> E>,
@@ -26,11 +32,12 @@ pub struct Mesh<E> {
     link_bytes: usize,
 }
 
-struct Hub<E> {
-    engine: E,
-    stored: BTreeMap<Bytes, Bytes>,
-    grants: Grants,
-    deadline: Option<Instant>,
+/// The things that happen as time passes.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Event {
+    Disk,
+    Timeout,
+    Arrival(ConnectionId),
 }
 
 /// A hub's end of a connection.
@@ -65,13 +72,23 @@ impl<E: Engine> Mesh<E> {
         let hub = |hub| {
             let start =
                 Start { node: node(hub), seed: random.next_u64(), unix: UNIX, stored: BTreeMap::new() };
-            Hub { engine: create(start, now), stored: BTreeMap::new(), grants: Grants::all(), deadline: None }
+            Hub::new(create(start, now))
         };
         let hubs = (0..count).map(hub).collect();
         let delay = Duration::from_millis(10);
         let ends = BTreeMap::new();
         let create = Box::new(create);
-        let mut mesh = Self { delay, hubs, ends, create, random, start: now, now, link_bytes: 0 };
+        let mut mesh = Self {
+            delay,
+            disk_delay: Duration::ZERO,
+            hubs,
+            ends,
+            create,
+            random,
+            start: now,
+            now,
+            link_bytes: 0,
+        };
         mesh.heal();
         mesh
     }
@@ -82,16 +99,17 @@ impl<E: Engine> Mesh<E> {
         loop {
             let readable = self.ends.iter().filter(|(_, end)| !end.is_paused && !end.is_closed);
             let arrivals =
-                readable.filter_map(|(id, end)| Some((end.inbound.front()?.0, end.hub, Some(*id))));
-            let deadlines =
-                self.hubs.iter().enumerate().filter_map(|(i, hub)| Some((hub.deadline?, i, None)));
-            let Some((at, hub, id)) = arrivals.chain(deadlines).min().filter(|next| next.0 <= until) else {
-                break;
-            };
+                readable.filter_map(|(id, end)| Some((end.inbound.front()?.0, Event::Arrival(*id), end.hub)));
+            let running = self.hubs.iter().enumerate().filter(|(_, hub)| !hub.is_off);
+            let deadlines = running.clone().filter_map(|(i, hub)| Some((hub.deadline?, Event::Timeout, i)));
+            let disks = running.filter_map(|(i, hub)| Some((hub.disk_deadline(self.now)?, Event::Disk, i)));
+            let next = arrivals.chain(deadlines).chain(disks).min();
+            let Some((at, event, hub)) = next.filter(|next| next.0 <= until) else { break };
             self.now = self.now.max(at);
-            match id {
-                Some(id) => self.deliver(id),
-                None => self.with(hub, E::handle_timeout),
+            match event {
+                Event::Disk => self.run_disk(hub),
+                Event::Timeout => self.with(hub, E::handle_timeout),
+                Event::Arrival(id) => self.deliver(id),
             }
         }
         self.now = until;
@@ -116,6 +134,7 @@ impl<E: Engine> Mesh<E> {
         let messages = std::mem::take(&mut self.end(id).outbound);
         let bytes = messages.iter().map(Bytes::len).sum();
         self.with(self.ends[&id].hub, |engine, now| engine.handle_sent(id, bytes, now));
+        self.run(Duration::ZERO);
         messages
     }
 
@@ -149,36 +168,100 @@ impl<E: Engine> Mesh<E> {
 
     /// Breaks the link between two hubs until [`Mesh::heal`].
     pub fn cut(&mut self, hub: usize, other: usize) {
-        if let Some(id) = self.link(hub, other) {
+        if let Some(id) = self.link(hub, other).or_else(|| self.link(other, hub)) {
             self.close(id);
         }
     }
 
-    /// Opens all missing links.
+    /// Opens all missing links between running hubs.
     pub fn heal(&mut self) {
         for (a, b) in (0..self.hubs.len()).flat_map(|a| (0..a).map(move |b| (a, b))) {
-            if self.link(a, b).is_some() {
-                continue;
-            }
-            let at_a = self.add_end(a);
-            let at_b = self.add_end(b);
-            for (hub, id, other, other_id) in [(a, at_a, b, at_b), (b, at_b, a, at_a)] {
-                self.end(id).other = Some(other_id);
-                let grants = self.hubs[other].grants.clone();
-                self.with(hub, |engine, now| engine.handle_open(id, Identity::Hub(node(other)), grants, now));
-            }
+            self.join(a, b);
         }
     }
 
-    /// Kills a hub and starts it from its stored state. It has no links until [`Mesh::heal`].
+    /// Opens the link between two hubs, if it is missing and both run.
+    pub fn join(&mut self, a: usize, b: usize) {
+        let is_open = self.link(a, b).is_some() && self.link(b, a).is_some();
+        if is_open || a == b || self.is_off(a) || self.is_off(b) {
+            return;
+        }
+        self.cut(a, b);
+        let at_a = self.add_end(a);
+        let at_b = self.add_end(b);
+        self.end(at_a).other = Some(at_b);
+        self.end(at_b).other = Some(at_a);
+        for (hub, id, other) in [(a, at_a, b), (b, at_b, a)] {
+            let grants = self.hubs[other].grants.clone();
+            self.with(hub, |engine, now| engine.handle_open(id, Identity::Hub(node(other)), grants, now));
+        }
+    }
+
+    /// Stops a hub in an orderly way, and starts it again. It has no links until [`Mesh::heal`].
     pub fn restart(&mut self, hub: usize) {
+        let state = &mut self.hubs[hub];
+        let earlier = state.committing.take().map(|(_, changes)| changes);
+        let last = state.commits.start();
+        earlier.into_iter().chain([last]).for_each(|changes| state.write(changes));
+        self.crash(hub);
+    }
+
+    /// Like [`Mesh::restart`], but the hub loses the changes that it has not committed.
+    pub fn crash(&mut self, hub: usize) {
+        self.power_off(hub);
+        (0..self.hubs.len()).for_each(|other| self.cut(hub, other));
+        self.power_on(hub);
+    }
+
+    /// Cuts the power of a hub and of its programs. A commit that is under way may or may not reach the disk. The other
+    /// hubs notice nothing.
+    pub fn power_off(&mut self, hub: usize) {
+        let is_written = self.below(2) == 0;
+        let state = &mut self.hubs[hub];
+        if let Some((_, changes)) = state.committing.take().filter(|_| is_written) {
+            state.write(changes);
+        }
+        state.commits = Commits::default();
+        state.is_off = true;
+        self.ends.values_mut().filter(|end| end.hub == hub).for_each(|end| end.is_closed = true);
+    }
+
+    /// Starts a hub that is off, from the content of its disk.
+    pub fn power_on(&mut self, hub: usize) {
         let seed = self.random.next_u64();
-        let unix = UNIX + (self.now - self.start);
-        let start = Start { node: node(hub), seed, unix, stored: self.hubs[hub].stored.clone() };
-        self.hubs[hub].engine = (self.create)(start, self.now);
-        let ids: Vec<_> = self.ends.iter().filter(|(_, end)| end.hub == hub).map(|(id, _)| *id).collect();
-        ids.into_iter().for_each(|id| self.close(id));
-        self.with(hub, |_, _| ());
+        let state = &mut self.hubs[hub];
+        if std::mem::take(&mut state.is_off) {
+            let unix = state.unix + (self.now - self.start);
+            state.engine =
+                (self.create)(Start { node: node(hub), seed, unix, stored: state.stored.clone() }, self.now);
+            self.with(hub, |_, _| ());
+        }
+    }
+
+    /// Whether a hub is between [`Mesh::power_off`] and [`Mesh::power_on`].
+    #[must_use]
+    pub fn is_off(&self, hub: usize) -> bool {
+        self.hubs[hub].is_off
+    }
+
+    /// The content of a hub's disk. Change it only while the hub is off.
+    pub fn disk(&mut self, hub: usize) -> &mut BTreeMap<Bytes, Bytes> {
+        &mut self.hubs[hub].stored
+    }
+
+    /// Makes a hub's wall clock run as if it had shown `unix` at the start, when the right time was [`UNIX`].
+    pub fn set_clock(&mut self, hub: usize, unix: Duration) {
+        self.hubs[hub].unix = unix;
+        let unix = unix + (self.now - self.start);
+        if !self.is_off(hub) {
+            self.with(hub, |engine, now| engine.set_wall_clock(unix, now));
+        }
+    }
+
+    /// All reports of a hub so far.
+    #[must_use]
+    pub fn reports(&self, hub: usize) -> &[Report] {
+        &self.hubs[hub].reports
     }
 
     /// Changes the grants that the other hubs apply to `hub`.
@@ -193,21 +276,27 @@ impl<E: Engine> Mesh<E> {
 
     /// Calls an engine, then carries out its outputs.
     pub fn with<T>(&mut self, hub: usize, call: impl FnOnce(&mut E, Instant) -> T) -> T {
-        let result = call(&mut self.hubs[hub].engine, self.now);
-        loop {
-            match self.hubs[hub].engine.poll_output(self.now) {
-                Output::Send(id, message) => self.transmit(id, message),
+        let state = &mut self.hubs[hub];
+        let result = call(&mut state.engine, self.now);
+        let mut outputs = vec![];
+        while !self.is_off(hub) {
+            let state = &mut self.hubs[hub];
+            match state.engine.poll_output(self.now) {
+                output @ (Output::Send(..) | Output::Close(_)) => outputs.push(output),
                 Output::Pause(id) => self.end(id).is_paused = true,
                 Output::Resume(id) => self.end(id).is_paused = false,
-                Output::Close(id) => self.close(id),
-                Output::Store { key, value: Some(value) } => drop(self.hubs[hub].stored.insert(key, value)),
-                Output::Store { key, value: None } => drop(self.hubs[hub].stored.remove(&key)),
+                Output::Store { key, value } => state.commits.set(key, value, self.now),
+                Output::Sync => state.commits.sync(),
+                Output::Report(report) => state.reports.push(report),
                 Output::Wait(deadline) => {
-                    self.hubs[hub].deadline = deadline;
-                    return result;
+                    state.deadline = deadline;
+                    state.commits.hold(&mut outputs);
+                    break;
                 }
             }
         }
+        self.release(outputs);
+        result
     }
 
     /// The bytes that all links have carried.
@@ -219,6 +308,29 @@ impl<E: Engine> Mesh<E> {
     /// A random number below `bound`.
     pub fn below(&mut self, bound: usize) -> usize {
         self.random.next_u32() as usize % bound
+    }
+
+    /// Ends the commit that is under way, or else starts the next one.
+    fn run_disk(&mut self, hub: usize) {
+        let duration = self.disk_delay * self.below(101) as u32 / 100;
+        let state = &mut self.hubs[hub];
+        let Some((_, changes)) = state.committing.take() else {
+            state.committing = Some((self.now + duration, state.commits.start()));
+            return;
+        };
+        state.write(changes);
+        let outputs = state.commits.finish();
+        self.release(outputs);
+    }
+
+    fn release(&mut self, outputs: Vec<Output>) {
+        for output in outputs {
+            if let Output::Send(id, message) = output {
+                self.transmit(id, message);
+            } else if let Output::Close(id) = output {
+                self.close(id);
+            }
+        }
     }
 
     fn transmit(&mut self, id: ConnectionId, message: Bytes) {

@@ -8,15 +8,20 @@ use sdk::control::call;
 use sdk::{Options, print_line};
 use serde_json::json;
 
+use super::device::DeviceAction;
 use crate::PROGRAM;
 use crate::clients::parse_origin;
 use crate::commands::{Request, Status};
-use crate::service::{self, Settings};
+use crate::lan::Listener;
+use crate::service;
+use crate::settings::Settings;
 
 /// Channels and topics between programs on different machines
 #[derive(Debug, Parser)]
 #[command(bin_name = "hopmesh hub", version)]
-#[command(after_help = "Example:\n  hopmesh hub token dashboard\n\nSee also `hopmesh topic`.")]
+#[command(
+    after_help = "Examples:\n  hopmesh hub device add plug\n  hopmesh hub token dashboard\n\nSee also `hopmesh topic`."
+)]
 pub struct HubCommand {
     #[command(subcommand)]
     action: Action,
@@ -41,6 +46,9 @@ enum Action {
         /// Name of the program
         name: String,
     },
+    /// Add, list and remove the sensors and other devices that connect from the LAN
+    #[command(subcommand)]
+    Device(DeviceAction),
     /// Run the hub in the foreground
     #[command(after_help = "The service reads these variables from /etc/hopmesh/hub-NETWORK.env.")]
     Run(Settings),
@@ -64,6 +72,7 @@ impl HubCommand {
                     call(options, PROGRAM, &Request::Token { name: name.clone(), origins }).await?;
                 (json!({ "name": name, "url": url }), url)
             }
+            Action::Device(action) => action.run(options).await?,
             Action::Revoke { name } => {
                 call::<()>(options, PROGRAM, &Request::Revoke { name: name.clone() }).await?;
                 (json!({ "revoked": name }), format!("Revoked {name}."))
@@ -88,11 +97,18 @@ fn describe(status: &Status, screen: sdk::Screen) -> String {
     let mut table = sdk::Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
     row("listening", format!("mqtt://127.0.0.1:{mqtt_port}, ws://127.0.0.1:{websocket_port}/mqtt"));
+    if !status.device_listeners.is_empty() {
+        let url = |listener: &Listener| {
+            format!("mqtt{}://{}", if listener.has_tls { "s" } else { "" }, listener.address)
+        };
+        row("for devices", list(status.device_listeners.iter().map(url).collect()));
+    }
     row("other hubs", list(hubs.collect()));
     row("names", list(names.collect()));
     row("topics", counters(&status.topics));
     row("channels", counters(&status.channels));
     status.refused.iter().for_each(|(refusal, count)| row("refused", format!("{count} × {refusal}")));
+    status.hints.iter().for_each(|hint| row("hint", hint.clone()));
     status.problems.iter().for_each(|problem| row("problem", problem.clone()));
     table.render(screen).iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }

@@ -181,7 +181,9 @@ fn require_success(code: u8, action: &str, topic: &str) -> Result<()> {
 
 fn explain(error: MqttError) -> anyhow::Error {
     if error == MqttError::PacketTooLarge {
-        return anyhow!("the message and its topic must be smaller than {} bytes", hub_engine::MESSAGE_MAX);
+        return anyhow!(
+            "the message is larger than the size limit: raise HOPMESH_HUB_SIZE_LIMIT (see `hopmesh hub run --help`)"
+        );
     }
     anyhow!("this is not valid in MQTT ({error}): check the topic")
 }

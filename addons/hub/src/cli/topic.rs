@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use clap::{Args, Parser, Subcommand};
 use data_encoding::BASE64;
 use hub_broker::TopicSummary;
-use hub_engine::MESSAGE_MAX;
+use hub_engine::PACKET_MAX;
 use mqtt_protocol_core::mqtt::packet::Qos;
 use sdk::control::call;
 use sdk::{Options, Table, print_line, printable};
@@ -104,7 +104,7 @@ impl Publish {
             return send(message.into()).await;
         }
         // A payload that reaches this limit is too large for the hub, so none is sent in part.
-        let mut input = BufReader::new(tokio::io::stdin()).take(MESSAGE_MAX as u64);
+        let mut input = BufReader::new(tokio::io::stdin()).take(PACKET_MAX as u64);
         let mut payload = vec![];
         if !self.lines {
             input.read_to_end(&mut payload).await?;
@@ -113,7 +113,7 @@ impl Publish {
         while input.read_until(b'\n', &mut payload).await? > 0 {
             payload.pop_if(|last| *last == b'\n');
             send(std::mem::take(&mut payload)).await?;
-            input.set_limit(MESSAGE_MAX as u64);
+            input.set_limit(PACKET_MAX as u64);
         }
         Ok(())
     }

@@ -280,7 +280,10 @@ impl Channel {
     }
 
     fn store(&self, item: Item, value: Option<Bytes>, ports: &mut Ports) {
+        // A digest that a crash brings back only causes a trial.
+        let may_wait = matches!(item, Item::Recent(_)) && value.is_none();
         ports.outputs.push_back(Output::Store { key: encode((&self.address, item)), value });
+        ports.outputs.extend((!may_wait).then_some(Output::Sync));
     }
 }
 

@@ -32,6 +32,8 @@ pub(crate) enum Frame<'a> {
         payload: &'a [u8],
     },
     Channel(Address, Packet<'a>, Reply<'a>),
+    /// The request for a direct channel.
+    Direct(Address),
 }
 
 /// A packet of a proxy channel.
@@ -44,7 +46,7 @@ pub(crate) enum Packet<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// Returns `None` for malformed and unknown frames, and for direct channels, which cannot cross a WebSocket.
+    /// Returns `None` for malformed and unknown frames.
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let outer = Fields::parse(bytes)?;
         let fields = match outer.text("_tag")? {
@@ -59,9 +61,17 @@ impl<'a> Frame<'a> {
         let channel = fields.text("channelName");
         let hops = fields.texts("hops", HOPS_MAX);
         let payload = fields.encoded("payload").unwrap_or(UNDEFINED);
+        let address = || {
+            Some(Address {
+                local: source.into(),
+                remote: fields.text("target")?.into(),
+                name: channel?.into(),
+            })
+        };
         let (packet, request) = match fields.text("_tag")? {
             "NetworkEdgeAdded" => return Some(Self::EdgeAdded),
             "DirectChannelResponseNoTransferables" => return request.map(Self::Echo),
+            "DirectChannelRequest" => return address().map(Self::Direct),
             "NetworkTopologyRequest" => {
                 return Some(Self::TopologyRequest(source, Reply::new(id, source, hops?)));
             }
@@ -75,9 +85,7 @@ impl<'a> Frame<'a> {
             "ProxyChannelPayloadAck" => (Packet::Ack, request?),
             _ => return None,
         };
-        let address =
-            Address { local: source.into(), remote: fields.text("target")?.into(), name: channel?.into() };
-        Some(Self::Channel(address, packet, Reply::new(request, source, hops?)))
+        Some(Self::Channel(address()?, packet, Reply::new(request, source, hops?)))
     }
 }
 

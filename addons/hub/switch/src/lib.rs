@@ -19,6 +19,7 @@ mod msgpack;
 mod ports;
 mod program;
 mod resend;
+mod stall;
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -182,6 +183,7 @@ impl Engine for Switch {
         if self.probe_at.take_if(|at| *at <= now).is_some() {
             self.probe(now);
         }
+        self.report_stalls(now);
         if self.expire_at.is_some_and(|at| at <= now) {
             self.remove_channels(|_, channel| channel.is_expired(now));
             self.expire_at = (!self.channels.is_empty()).then_some(now + EXPIRY_INTERVAL);
@@ -198,7 +200,8 @@ impl Engine for Switch {
             } else if let Some(message) = self.ports.loopback.pop_front() {
                 self.handle_link(&self.ports.node.clone(), &message, now);
             } else {
-                return Output::Wait(self.probe_at.into_iter().chain(self.expire_at).min());
+                let stalls = self.ports.programs.values().filter_map(|program| program.stalls.check_at);
+                return Output::Wait(stalls.chain(self.probe_at).chain(self.expire_at).min());
             }
         }
     }

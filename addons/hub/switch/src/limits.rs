@@ -54,3 +54,8 @@ pub(crate) const TRIAL_TOLERANCE: Duration = Duration::from_millis(75);
 pub(crate) const RECENT_MAX: usize = QUEUE_MESSAGES_MAX;
 /// A resend is expected for at most this long. The package's pause is about as long as the outage before it.
 pub(crate) const RECENT_LIFETIME: Duration = Duration::from_hours(1);
+
+/// Time after which a channel that does not open is reported. A program that means to create it needs milliseconds.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Unanswered invitations of one program that are reported. They all have the same cause.
+pub(crate) const INVITATIONS_MAX: usize = 8;

@@ -189,6 +189,9 @@ impl Switch {
             self.ports.count("refused_by_policy");
         } else if matches!(event, Event::Open { .. } | Event::Data { previous: 0, .. }) {
             invite(address, program, &mut self.ports);
+            if let Some(program) = self.ports.programs.get_mut(program) {
+                program.stalls.handle_invitation(address, now);
+            }
         }
     }
 }

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use hub_engine::{Action, Bytes, ConnectionId, Grants, Identity, NodeId, Output, encode};
+use hub_engine::{Action, Bytes, ConnectionId, Grants, Identity, NodeId, Output, Report, encode};
 
 use crate::frame;
 use crate::limits::{UNSENT_CONGESTED, UNSENT_MAX};
 use crate::link::{Message, digest};
 use crate::resend::Probes;
+use crate::stall::Stalls;
 
 #[derive(Default)]
 pub(crate) struct Ports {
@@ -41,6 +42,7 @@ pub(crate) struct Program {
     pub(crate) id: ConnectionId,
     pub(crate) connected: Instant,
     pub(crate) probes: Probes,
+    pub(crate) stalls: Stalls,
 }
 
 impl Ports {
@@ -68,6 +70,10 @@ impl Ports {
         } else if let Some(id) = self.links.get(node) {
             self.send(*id, encode(message));
         }
+    }
+
+    pub(crate) fn report(&mut self, text: String, detail: String, is_problem: bool) {
+        self.outputs.push_back(Output::Report(Report { text, detail, is_problem }));
     }
 
     /// Sends a probe whose ID contains the current time.

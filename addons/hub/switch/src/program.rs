@@ -10,6 +10,7 @@ use crate::limits::{CHANNELS_MAX, EXPIRY_INTERVAL, PROBE_INTERVAL};
 use crate::link::{Address, Message};
 use crate::ports::Program;
 use crate::resend::Probes;
+use crate::stall::{self, Stalls};
 use crate::{Switch, topic};
 
 impl Switch {
@@ -40,6 +41,7 @@ impl Switch {
             Frame::Broadcast { source, channel, payload } => {
                 self.broadcast(program, source, channel, payload)
             }
+            Frame::Direct(address) => stall::refuse_direct(&address, &mut self.ports),
             Frame::Channel(address, packet, reply) => {
                 self.handle_packet(program, &address, packet, &reply, now)
             }
@@ -59,7 +61,9 @@ impl Switch {
             return self.close(id, now);
         }
         let probes = Probes { latest: now, answered: now };
-        self.ports.programs.insert(name.into(), Program { id, connected: now, probes });
+        self.ports
+            .programs
+            .insert(name.into(), Program { id, connected: now, probes, stalls: Stalls::new(now) });
         self.learn(program, name);
         self.refresh(|channel| channel.program() == program);
     }
@@ -132,6 +136,11 @@ impl Switch {
         if reply.is_returned || !self.learn(program, &address.local) {
             return;
         }
+        self.ports
+            .programs
+            .get_mut(program)
+            .into_iter()
+            .for_each(|program| program.stalls.handle_packet(address));
         if !self.channels.contains_key(address) && self.make_room(program) {
             let mut channel = Channel::new(address.clone(), program, self.ports.random(), now);
             channel.refresh(&self.directory, &mut self.ports);

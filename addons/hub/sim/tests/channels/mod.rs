@@ -21,13 +21,14 @@ fn messages_arrive_once_and_in_order_despite_crashes_partitions_and_stalls() {
     for seed in 0..40 {
         let mut world = World::new(seed);
         world.mesh.delay = Duration::from_millis([1, 30, 300][seed as usize % 3]);
+        world.mesh.disk_delay = Duration::from_millis([0, 10, 60, 300][seed as usize / 10]);
         let ends = world.pair("ana", if seed % 4 == 0 { "amy" } else { "bob" });
         ends.iter().for_each(|end| world.programs[*end].unsent = numbers(200).into());
         for _ in 0..40 {
             let victim = world.mesh.below(2);
             let duration = world.mesh.below(250) as u64;
             match world.mesh.below(7) {
-                0 => world.mesh.restart(victim),
+                0 => world.mesh.crash(victim),
                 1 => world.mesh.cut(0, 1),
                 2 => world.mesh.close(world.connection(victim)),
                 3 => world.programs[victim].stalled_until = world.now_ms + duration,
@@ -36,12 +37,27 @@ fn messages_arrive_once_and_in_order_despite_crashes_partitions_and_stalls() {
             world.run(duration);
         }
         world.heal();
-        world.run(60_000);
+        world.run(60_000 + 1000 * world.mesh.disk_delay.as_millis() as u64);
         for end in ends {
             assert_eq!(world.programs[end].received, numbers(200), "seed {seed}");
             assert_eq!(world.counter(end, "queued_bytes"), 0, "seed {seed}");
         }
     }
+}
+
+#[test]
+fn a_channel_that_only_one_end_creates_is_reported_with_its_name() {
+    let mut world = World::new(0);
+    let [_, bob] = world.pair("ana", "bob");
+    world.programs[bob].peer = "nobody".into();
+    world.run(5000);
+    let problems: Vec<_> = world.mesh.reports(1).iter().filter(|report| report.is_problem).collect();
+    assert!(problems[0].text.contains("\"bob\" has not created the channel"), "{problems:?}");
+
+    let mut world = World::new(0);
+    world.open("ana", "bob");
+    world.run(5000);
+    assert!(world.mesh.reports(0).is_empty() && world.mesh.reports(1).is_empty());
 }
 
 #[test]
@@ -204,6 +220,7 @@ fn no_program_or_hub_can_take_the_name_of_another() {
     numbers(40).iter().for_each(|name| world.broadcast(ana, name, name));
     assert_eq!(world.programs[bob].broadcasts, numbers(31));
     world.mesh.with(1, |switch, now| switch.handle_owners([("bob".into(), node(2))].into(), now));
+    world.mesh.run(Duration::ZERO);
     assert!(world.mesh.is_closed(world.connection(bob)));
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use hub_broker::Broker;
+use hub_broker::{Broker, Settings};
 use hub_engine::{ConnectionId, Engine, Grants};
 
 pub(crate) type Mesh = hub_sim::Mesh<Broker>;
@@ -16,9 +16,27 @@ pub(crate) fn beginning() -> Instant {
 }
 
 pub(crate) fn mesh(hubs: usize, seed: u64) -> Mesh {
-    let mut mesh = Mesh::new(hubs, seed, Broker::new, beginning());
-    mesh.run(SECOND);
+    mesh_with(hubs, seed, Settings::default())
+}
+
+pub(crate) fn mesh_with(hubs: usize, seed: u64, settings: Settings) -> Mesh {
+    let mut mesh = Mesh::new(hubs, seed, move |start, now| Broker::new(start, settings, now), beginning());
+    mesh.run(5 * SECOND);
     mesh
+}
+
+/// The number of a hub's reports that contain these words.
+pub(crate) fn reported(mesh: &Mesh, hub: usize, words: &str) -> usize {
+    mesh.reports(hub).iter().filter(|report| report.text.contains(words)).count()
+}
+
+/// The retained messages that a new subscriber receives.
+pub(crate) fn fetch(mesh: &mut Mesh, hub: usize) -> Vec<String> {
+    let client = Client::clean(mesh, hub).subscribe(mesh, "#");
+    mesh.run(2 * SECOND);
+    let payloads = client.collect(mesh);
+    mesh.close(client.0);
+    payloads
 }
 
 pub(crate) fn counter(mesh: &mut Mesh, hub: usize, name: &str) -> u64 {
@@ -60,6 +78,19 @@ impl Client {
             packet(0x10, &[b"\0\x04MQTT\x04", &[2 * u8::from(client_id.is_empty()), 0, 0], &text(client_id)]),
         );
         Self(id)
+    }
+
+    /// Sends a CONNECT with this body.
+    pub(crate) fn open(mesh: &mut Mesh, hub: usize, parts: &[&[u8]]) -> Self {
+        let id = mesh.connect(hub, "uid:0", Grants::all());
+        mesh.send(id, packet(0x10, parts));
+        Self(id)
+    }
+
+    /// A clean session with a will. `flags` has the will's QoS and retain flag, as in the header of a PUBLISH.
+    pub(crate) fn with_will(mesh: &mut Mesh, hub: usize, topic: &str, payload: &str, flags: u8) -> Self {
+        let flags = 0x06 | ((flags & 6) << 2) | ((flags & 1) << 5);
+        Self::open(mesh, hub, &[b"\0\x04MQTT\x04", &[flags, 0, 0], &text(""), &text(topic), &text(payload)])
     }
 
     pub(crate) fn request(self, mesh: &mut Mesh, filter: &str) -> Self {

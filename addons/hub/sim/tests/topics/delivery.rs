@@ -1,8 +1,9 @@
 //! Delivery across failures, and the limits of queues.
 
+use hub_broker::Settings;
 use hub_engine::Grants;
 
-use super::client::{Client, NOTHING, SECOND, counter, mesh, numbers, packet, text};
+use super::client::{Client, NOTHING, SECOND, counter, mesh, mesh_with, numbers, packet, reported, text};
 
 #[test]
 fn links_carry_only_subscribed_messages() {
@@ -15,7 +16,7 @@ fn links_carry_only_subscribed_messages() {
     mesh.close(subscriber.0);
     mesh.run(SECOND);
     let before = mesh.link_bytes();
-    publisher.retain(mesh, "a/b", "unwanted");
+    publisher.publish(mesh, "a/b", "unwanted", 1);
     mesh.run(86_400 * SECOND);
     assert_eq!(mesh.link_bytes(), before);
 }
@@ -49,7 +50,7 @@ fn messages_arrive_once_and_in_order_while_links_fail_and_the_receiving_hub_rest
 }
 
 #[test]
-fn messages_for_an_unreachable_hub_are_queued_for_ten_minutes() {
+fn messages_for_a_clean_session_wait_ten_minutes_for_its_hub() {
     for (seconds, expected) in [(599, &["during", "after"][..]), (601, &["after"]), (9999, &["after"])] {
         let mesh = &mut mesh(2, 0);
         let publisher = Client::clean(mesh, 0);
@@ -62,18 +63,98 @@ fn messages_for_an_unreachable_hub_are_queued_for_ten_minutes() {
         publisher.publish(mesh, "t", "after", 1);
         assert_eq!(subscriber.collect(mesh), expected);
         assert_eq!(counter(mesh, 0, "dropped_hub_unreachable"), 2 - expected.len() as u64);
+        assert_eq!(reported(mesh, 0, "dropped a message for the hub of node1"), 2 - expected.len());
     }
 }
 
 #[test]
-fn a_restart_of_the_publishing_hub_loses_only_messages_in_transit() {
+fn an_outage_and_a_restart_of_the_publishing_hub_lose_nothing() {
+    for qos in [1, 2] {
+        let mesh = &mut mesh(2, 0);
+        let subscriber = Client::connect(mesh, 1, "uid:0", "s").subscribe(mesh, "t");
+        // The link stays open, but nothing arrives.
+        mesh.delay = 60 * SECOND;
+        let publisher = Client::clean(mesh, 0);
+        numbers(20).iter().for_each(|number| publisher.publish(mesh, "t", number, qos));
+        mesh.crash(0);
+        mesh.delay = SECOND / 100;
+        mesh.heal();
+        assert_eq!(subscriber.collect(mesh), numbers(20));
+    }
+}
+
+#[test]
+fn messages_wait_for_a_machine_as_long_as_its_session_lasts() {
+    for (hours, expected) in [(1, 64), (3, 0)] {
+        let mesh = &mut mesh(2, 0);
+        let for_two_hours: [&[u8]; _] = [b"\0\x04MQTT\x05\0\0\0\x05\x11\0\0\x1c\x20", &text("s")];
+        let subscriber = Client::open(mesh, 1, &for_two_hours);
+        mesh.send(subscriber.0, packet(0x82, &[&[0, 1, 0], &text("t"), &[1]]));
+        mesh.run(SECOND);
+        mesh.power_off(1);
+        mesh.cut(0, 1);
+        for number in numbers(64) {
+            Client::clean(mesh, 0).publish(mesh, "t", &number, 1);
+            mesh.run(20 * SECOND);
+        }
+        mesh.crash(0);
+        mesh.run(hours * 3600 * SECOND);
+        mesh.power_on(1);
+        mesh.heal();
+        assert_eq!(Client::open(mesh, 1, &for_two_hours).collect(mesh).len(), expected);
+        assert_eq!(counter(mesh, 0, "dropped_hub_unreachable"), 64 - expected as u64);
+        assert_eq!(reported(mesh, 0, "longer than its subscribers' sessions last"), 64 - expected);
+    }
+}
+
+#[test]
+fn stored_messages_may_fill_most_of_the_disk_limit_and_the_rest_are_reported() {
+    for hub in [0, 1] {
+        let mesh = &mut mesh_with(2, 0, Settings { disk_limit: 20 << 20, ..Settings::default() });
+        let subscriber = Client::connect(mesh, hub, "uid:0", "s").subscribe(mesh, "t");
+        mesh.close(subscriber.0);
+        mesh.cut(0, 1);
+        let publisher = Client::clean(mesh, 0);
+        (0..300).for_each(|_| publisher.publish(mesh, "t", &"x".repeat(100_000), 1));
+        let lost = counter(mesh, 0, "dropped_disk_limit") as usize;
+        assert_eq!(reported(mesh, 0, "HOPMESH_HUB_DISK_LIMIT"), lost);
+        assert!((16 << 20..20 << 20).contains(&counter(mesh, 0, "queued_bytes")));
+        mesh.heal();
+        let subscriber = Client::connect(mesh, hub, "uid:0", "s");
+        assert_eq!((0..9).map(|_| subscriber.collect(mesh).len()).sum::<usize>(), 300 - lost);
+    }
+}
+
+#[test]
+fn a_removed_hub_frees_its_queue_and_gets_no_new_one() {
     let mesh = &mut mesh(2, 0);
-    let subscriber = Client::clean(mesh, 1).subscribe(mesh, "t");
-    Client::clean(mesh, 0).publish(mesh, "t", "queued", 1);
-    mesh.restart(0);
-    Client::clean(mesh, 0).publish(mesh, "t", "before the link", 1);
-    mesh.heal();
-    assert_eq!(subscriber.collect(mesh), ["before the link"]);
+    Client::connect(mesh, 1, "uid:0", "s").subscribe(mesh, "t");
+    mesh.cut(0, 1);
+    let publisher = Client::clean(mesh, 0);
+    publisher.publish(mesh, "t", "queued", 1);
+    mesh.run(86_400 * SECOND);
+    mesh.with(0, |broker, now| broker.absent_hubs().iter().for_each(|node| broker.remove_hub(node, now)));
+    publisher.publish(mesh, "t", "unwanted", 1);
+    mesh.run(2 * SECOND);
+    assert_eq!(reported(mesh, 0, "no longer a member"), 1);
+    assert!(mesh.disk(0).is_empty());
+}
+
+#[test]
+fn a_hub_that_was_restored_from_a_backup_is_not_taken_for_a_repetition() {
+    for seed in 0..10 {
+        let mesh = &mut mesh(2, seed);
+        let subscriber = Client::clean(mesh, 1).subscribe(mesh, "t");
+        let backup = mesh.disk(0).clone();
+        for number in numbers(3) {
+            mesh.power_off(0);
+            *mesh.disk(0) = backup.clone();
+            mesh.power_on(0);
+            Client::clean(mesh, 0).publish(mesh, "t", &number, 2);
+            mesh.heal();
+            assert_eq!(subscriber.collect(mesh), [number], "seed {seed}");
+        }
+    }
 }
 
 #[test]

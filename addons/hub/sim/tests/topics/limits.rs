@@ -1,8 +1,9 @@
 //! No client or hub can use up the time or the space of the others.
 
+use hub_broker::Settings;
 use hub_engine::{Engine, Grants};
 
-use super::client::{Client, Mesh, SECOND, counter, mesh, numbers, packet, text};
+use super::client::{Client, Mesh, SECOND, counter, mesh, mesh_with, numbers, packet, text};
 
 const CONNECT_V5: &[u8] = b"\0\x04MQTT\x05\x02\0\0\0\0\0";
 
@@ -31,7 +32,7 @@ fn a_long_search_for_retained_messages_takes_several_rounds() {
 
 #[test]
 fn a_large_fan_out_respects_the_total_queue_limit() {
-    let mesh = &mut mesh(1, 0);
+    let mesh = &mut mesh_with(1, 0, Settings { disk_limit: 128 << 20, ..Settings::default() });
     for id in numbers(200) {
         let absent = Client::connect(mesh, 0, "uid:0", &id).request(mesh, "t");
         mesh.close(absent.0);
@@ -83,7 +84,7 @@ fn wills_and_subscription_identifiers_count_towards_the_limits() {
 
 #[test]
 fn expired_messages_make_room_for_fresh_ones() {
-    let mesh = &mut mesh(1, 0);
+    let mesh = &mut mesh_with(1, 0, Settings { disk_limit: 8 << 20, ..Settings::default() });
     let large = "x".repeat(1_000_000);
     let subscriber = Client::connect(mesh, 0, "uid:0", "s").subscribe(mesh, "t");
     mesh.close(subscriber.0);

@@ -1,17 +1,10 @@
 //! Retained messages.
 
-use hub_broker::{Broker, TopicSummary};
-use hub_engine::{Grants, Start};
+use hub_broker::TopicSummary;
+use hub_engine::{Action, Grants};
+use hub_sim::UNIX;
 
-use super::client::{Client, Mesh, NOTHING, SECOND, beginning, counter, mesh};
-
-/// The retained messages that a new subscriber receives.
-fn fetch(mesh: &mut Mesh, hub: usize) -> Vec<String> {
-    let client = Client::clean(mesh, hub).subscribe(mesh, "#");
-    let payloads = client.collect(mesh);
-    mesh.close(client.0);
-    payloads
-}
+use super::client::{Client, NOTHING, SECOND, counter, fetch, mesh};
 
 #[test]
 fn retained_messages_converge_after_partitions_and_restarts() {
@@ -42,35 +35,77 @@ fn retained_messages_converge_after_partitions_and_restarts() {
 }
 
 #[test]
-fn an_outdated_copy_is_not_served() {
-    let mesh = &mut mesh(2, 0);
-    Client::clean(mesh, 0).retain(mesh, "t", "old");
-    assert_eq!(fetch(mesh, 1), ["old"]);
-    mesh.cut(0, 1);
-    Client::clean(mesh, 0).retain(mesh, "t", "new");
-    let waiting = Client::clean(mesh, 1).subscribe(mesh, "t");
-    assert_eq!(waiting.collect(mesh), NOTHING);
-    for expected in [&["new"][..], &[]] {
-        mesh.heal();
-        assert_eq!(waiting.collect(mesh), expected);
-        mesh.cut(0, 1);
-    }
-    assert_eq!(fetch(mesh, 1), ["new"]);
-    mesh.run(600 * SECOND);
-    assert_eq!(fetch(mesh, 1), NOTHING);
+fn the_newest_value_or_deletion_survives_its_publishers_machine() {
+    let mesh = &mut mesh(3, 0);
+    mesh.power_off(2);
+    let server = Client::clean(mesh, 0);
+    server.retain(mesh, "door", "unlock");
+    server.retain(mesh, "old-device", "config");
+    mesh.run(SECOND);
+    let laptop = Client::clean(mesh, 1);
+    laptop.retain(mesh, "door", "lock");
+    laptop.retain(mesh, "old-device", "");
+    mesh.run(SECOND);
+    mesh.power_off(1);
+    mesh.run(86_400 * SECOND);
+    mesh.crash(0);
+    assert_eq!(fetch(mesh, 0), ["lock"]);
+    mesh.power_on(2);
+    mesh.heal();
+    assert_eq!(fetch(mesh, 2), ["lock"]);
 }
 
 #[test]
-fn a_clock_far_in_the_future_does_not_pin_a_topic() {
-    let create = |mut start: Start, now| {
-        start.unix *= if start.node == hub_sim::node(0) { 2 } else { 1 };
-        Broker::new(start, now)
-    };
-    let mesh = &mut Mesh::new(3, 0, create, beginning());
-    for (hub, value) in [(0, "first"), (1, "second"), (0, "third")] {
-        Client::clean(mesh, hub).retain(mesh, "t", value);
-        (0..3).rev().for_each(|hub| assert_eq!(fetch(mesh, hub), [value]));
+fn a_value_reaches_a_hub_that_has_no_link_to_its_publisher() {
+    let mesh = &mut mesh(3, 0);
+    let subscriber = Client::clean(mesh, 2).subscribe(mesh, "door");
+    mesh.cut(0, 2);
+    Client::clean(mesh, 0).retain(mesh, "door", "lock");
+    mesh.run(11 * SECOND);
+    assert_eq!(subscriber.collect(mesh), ["lock"]);
+}
+
+#[test]
+fn a_hub_that_returns_does_not_serve_its_outdated_value_first() {
+    let mesh = &mut mesh(2, 0);
+    Client::clean(mesh, 0).retain(mesh, "door", "unlock");
+    mesh.power_off(0);
+    mesh.run(SECOND);
+    Client::clean(mesh, 1).retain(mesh, "door", "lock");
+    mesh.power_on(0);
+    let early = Client::clean(mesh, 0).subscribe(mesh, "door");
+    assert_eq!(early.read(mesh), NOTHING);
+    mesh.heal();
+    assert_eq!(early.collect(mesh), ["lock"]);
+}
+
+#[test]
+fn the_later_value_wins_whatever_the_wall_clocks_show() {
+    for wrong in [UNIX * 2, UNIX + 30 * SECOND, UNIX - 30 * SECOND, SECOND] {
+        let mesh = &mut mesh(3, 0);
+        // The publishers never see each other's values.
+        let publish_only = Grants(vec![(Action::Publish, "#".into())]);
+        (0..2).for_each(|hub| mesh.set_grants(hub, &publish_only));
+        mesh.set_clock(0, wrong);
+        mesh.run(SECOND);
+        for (step, hub) in [0, 1, 0, 1].into_iter().enumerate() {
+            mesh.cut(0, 1);
+            Client::clean(mesh, hub).retain(mesh, "t", &step.to_string());
+            assert_eq!(fetch(mesh, 2), [step.to_string()], "{wrong:?}");
+        }
     }
+}
+
+#[test]
+fn a_hub_whose_clock_was_reset_still_replaces_the_value_that_it_holds() {
+    let mesh = &mut mesh(2, 0);
+    Client::clean(mesh, 0).retain(mesh, "door", "unlock");
+    mesh.run(SECOND);
+    mesh.set_clock(1, SECOND);
+    mesh.crash(1);
+    Client::clean(mesh, 1).retain(mesh, "door", "lock");
+    mesh.heal();
+    (0..2).for_each(|hub| assert_eq!(fetch(mesh, hub), ["lock"]));
 }
 
 #[test]
@@ -86,6 +121,10 @@ fn a_new_subscriber_gets_retained_messages_beyond_the_queue_limit() {
     // With the longer delay, most of them arrive after the SUBACK.
     for delay in [SECOND / 1000, SECOND / 10] {
         mesh.delay = delay;
+        mesh.power_off(1);
+        mesh.disk(1).clear();
+        mesh.power_on(1);
+        mesh.heal();
         let subscriber = Client::clean(mesh, 1).subscribe(mesh, "t/+");
         assert_eq!((0..30).map(|_| subscriber.collect(mesh).len()).sum::<usize>(), kept);
         mesh.close(subscriber.0);
@@ -106,16 +145,4 @@ fn lists_retained_topics_and_the_filters_of_all_hubs() {
         assert_eq!(broker.topics("a/#", &Grants::all()), [topic("a/+", None, 2), topic("a/b", Some(2), 0)]);
         assert_eq!(broker.topics("#", &Grants::default()), []);
     });
-}
-
-#[test]
-fn the_newer_value_wins_after_a_clock_has_jumped() {
-    let mesh = &mut mesh(2, 0);
-    for (hub, seconds, value) in [(1, 1_800_000_001, "old"), (0, 1_800_000_031, "new")] {
-        // Only the wall clock advances, as in a suspend. A tie would go to hub 1.
-        let unix = seconds * SECOND;
-        mesh.with(hub, |broker, now| hub_engine::Engine::set_wall_clock(broker, unix, now));
-        Client::clean(mesh, hub).retain(mesh, "t", value);
-    }
-    assert_eq!(Client::clean(mesh, 0).subscribe(mesh, "t").collect(mesh), ["new"]);
 }

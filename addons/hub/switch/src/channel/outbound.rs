@@ -9,7 +9,7 @@ use hub_engine::Bytes;
 use super::{Channel, Item};
 use crate::frame::{self, Reply};
 use crate::limits::{QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX, QUEUES_BYTES_MAX, QUEUES_BYTES_SHARED, RECENT_MAX};
-use crate::link::{Event, Position, digest};
+use crate::link::{Address, Event, Position, digest};
 use crate::ports::Ports;
 use crate::resend::{Recent, Verdict};
 
@@ -127,6 +127,13 @@ impl Channel {
     }
 
     pub(super) fn discard_queue(&mut self, ports: &mut Ports) {
+        if self.queued() > 0 {
+            let Address { local, remote, name } = &self.address;
+            let text = format!(
+                "dropped the messages of the channel {name:?} from {local:?} to {remote:?}: one end has gone for good"
+            );
+            ports.report(text, format!("{} messages", self.queued()), true);
+        }
         self.dequeue(u64::MAX, "dropped_undeliverable", ports);
     }
 

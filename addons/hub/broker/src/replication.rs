@@ -1,0 +1,247 @@
+//! Gives every hub a copy of each retained message that it may receive, whether or not it has a subscriber.
+//!
+//! 1. The publisher's hub sends a new message to all linked hubs at once.
+//! 2. A hub that receives a newer message offers it to the others a little later. They request it only if they lack it,
+//!    like the lazy push of Plumtree (Leitão, Pereira and Rodrigues, 2007).
+//! 3. A new link starts with offers for all topics, which repairs whatever a partition or a crash has lost.
+//!
+//! An old hub takes no offers. For each of its filters, it gets the matching messages that were published here.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+
+use hub_engine::Action;
+
+use crate::context::{Context, Receiver};
+use crate::frame::{Frame, Item, Provenance, Rank};
+use crate::limits::{BATCH, CLOCK_SKEW_MAX, LINK_TOPICS_MAX, NODE_ID_MAX, OFFER_DELAY, Time};
+use crate::message::{Message, Source};
+use crate::peer::{Generation, Link, Peer, PeerId};
+use crate::retained::{Entry, Retained};
+use crate::{Broker, filter};
+
+/// The retained messages that a link still has to carry.
+#[derive(Default)]
+pub(crate) struct Replication {
+    /// The topics to send a copy of.
+    copies: BTreeSet<String>,
+    /// The topics to offer.
+    offers: BTreeSet<String>,
+    /// The topics to offer from a deadline on.
+    delayed: Option<(Time, BTreeSet<String>)>,
+    /// For an old hub, the filters to search, each with the last topic sent.
+    scans: BTreeMap<String, String>,
+    /// Whether an old hub may have missed a message, so that all of its filters need a scan.
+    needs_scan: bool,
+    /// The sequence number of the last item of the latest batch.
+    batch_end: u64,
+    /// Whether we have requested a copy since the peer's last confirmation.
+    pub has_requested: bool,
+}
+
+impl Replication {
+    /// Returns whether delayed offers have become due.
+    pub(crate) fn handle_timeout(&mut self, context: &mut Context) -> bool {
+        let due = self.delayed.take_if(|(deadline, _)| context.is_due(*deadline));
+        due.map(|(_, topics)| self.offers.extend(topics)).is_some()
+    }
+
+    pub(crate) fn cancel_scan(&mut self, filter: &str) {
+        self.scans.remove(filter);
+    }
+
+    /// Whether the peer does not read while topics come and go.
+    pub(crate) fn is_overrun(&self) -> bool {
+        self.copies.len().max(self.offers.len()) > LINK_TOPICS_MAX
+    }
+
+    fn is_idle(&self) -> bool {
+        self.copies.is_empty() && self.offers.is_empty() && self.scans.is_empty()
+    }
+}
+
+impl Peer {
+    /// Sends the value that a topic has when the link has room. Without a link, the next one will offer it.
+    pub(crate) fn send_copy(&mut self, topic: &str, context: &mut Context) {
+        let Some(link) = &mut self.link else { return };
+        match link.generation {
+            Some(Generation::Current) => drop(link.replication.copies.insert(topic.into())),
+            Some(Generation::Old) => {
+                let mut filters = self.filters.keys();
+                link.replication.needs_scan |= filters.any(|filter| filter::matches(filter, topic));
+            }
+            None => return,
+        }
+        context.ready.insert(Receiver::Peer(self.id));
+    }
+
+    pub(crate) fn offer_all(&mut self, retained: &Retained, context: &mut Context) {
+        let Some(link) = &mut self.link else { return };
+        match link.generation {
+            Some(Generation::Current) => {
+                link.replication.offers.extend(retained.iter().map(|entry| entry.message.topic.clone()));
+            }
+            // The filters that follow a `Hello` start their own scans.
+            Some(Generation::Old) => link.replication.needs_scan |= !link.is_listing,
+            None => return,
+        }
+        context.ready.insert(Receiver::Peer(self.id));
+    }
+
+    fn offer_later(&mut self, topic: &str, context: &mut Context) {
+        if let Some(Link { generation: Some(Generation::Current), replication, .. }) = &mut self.link {
+            let first = || (context.wake_after(OFFER_DELAY), BTreeSet::new());
+            replication.delayed.get_or_insert_with(first).1.insert(topic.into());
+        }
+    }
+
+    /// Starts the search for the retained messages of a filter, if the peer is an old hub.
+    pub(crate) fn request_scan(&mut self, filter: &str) {
+        if let Some(Link { generation: Some(Generation::Old), replication, .. }) = &mut self.link
+            && !filter::is_shared(filter)
+            && filter::overlaps(&self.record.grants, Action::Subscribe, filter)
+        {
+            replication.scans.insert(filter.into(), String::new());
+        }
+    }
+
+    /// Queues a batch of items once the previous batch has been sent, and confirms the peer's barrier after the last
+    /// one. Using the queue keeps retained messages from overtaking older values.
+    pub(crate) fn replicate(&mut self, retained: &Retained, context: &mut Context) {
+        let next = self.queue.next().unwrap_or(u64::MAX);
+        let Some(link) = self.link.as_mut().filter(|link| link.replication.batch_end < next) else { return };
+        if link.replication.scans.is_empty() && take(&mut link.replication.needs_scan) {
+            self.filters.clone().keys().for_each(|filter| self.request_scan(filter));
+        }
+        let mut size = 0;
+        while size < BATCH
+            && let Some(item) = self.next_retained(retained, context)
+        {
+            size += item.size();
+            self.enqueue_in_batch(item, context);
+        }
+        let barrier =
+            self.link.as_mut().and_then(|link| link.barrier.take_if(|_| link.replication.is_idle()));
+        barrier.into_iter().for_each(|barrier| self.enqueue_in_batch(Item::Confirm(barrier), context));
+    }
+
+    fn enqueue_in_batch(&mut self, item: Item, context: &mut Context) {
+        self.enqueue(item, context);
+        self.link.iter_mut().for_each(|link| link.replication.batch_end = self.sequence);
+    }
+
+    fn next_retained(&mut self, retained: &Retained, context: &mut Context) -> Option<Item> {
+        let replication = &mut self.link.as_mut()?.replication;
+        let is_allowed = |entry: &&Entry| self.record.grants.allows(Action::Subscribe, &entry.message.topic);
+        while let Some(topic) = replication.copies.pop_first() {
+            if let Some(entry) = retained.get(&topic).filter(is_allowed) {
+                return Some(Item::Copy(entry.message.clone(), entry.provenance()));
+            }
+        }
+        while let Some(topic) = replication.offers.pop_first() {
+            if let Some(entry) = retained.get(&topic).filter(is_allowed) {
+                return Some(Item::Offer(topic, entry.rank()));
+            }
+        }
+        while let Some((filter, last_topic)) = replication.scans.pop_first() {
+            if !retained.may_scan(context) {
+                replication.scans.insert(filter, last_topic);
+                context.deferred.insert(Receiver::Peer(self.id));
+                return None;
+            }
+            let mut matching = retained.matching(&filter, &last_topic);
+            let Some(entry) = matching.find(|entry| retained.is_own(entry) && is_allowed(entry)) else {
+                continue;
+            };
+            drop(matching);
+            replication.scans.insert(filter, entry.message.topic.clone());
+            return Some(Item::Retained(entry.message.clone(), entry.clock));
+        }
+        None
+    }
+}
+
+impl Broker {
+    pub(crate) fn handle_offer(&mut self, id: PeerId, topic: &str, rank: Rank) {
+        let is_newer = self.retained.get(topic).is_none_or(|held| held.rank() < rank);
+        let (peer, context) = self.peer(id);
+        if is_newer && filter::is_topic(topic) && peer.record.may_publish(topic) {
+            peer.link.iter_mut().for_each(|link| link.replication.has_requested = true);
+            peer.send(&Frame::Want(topic), context);
+        }
+    }
+
+    pub(crate) fn handle_want(&mut self, id: PeerId, topic: &str) {
+        if self.retained.get(topic).is_some() {
+            let (peer, context) = self.peer(id);
+            peer.send_copy(topic, context);
+        }
+    }
+
+    /// Retains a message that subscribers have just received. If it is outdated, they get the newest value again.
+    pub(crate) fn merge_publication(&mut self, id: PeerId, message: &Message, version: Time, sent: Time) {
+        let entry = self.entry_of(id, message.clone(), version, sent);
+        match self.retained.get(&message.topic).filter(|held| entry.compare(held).is_lt()) {
+            Some(newest) => self.route(&newest.message.clone(), Source::Retained),
+            None => self.merge(entry, id),
+        }
+    }
+
+    /// Retains a message that an old hub has sent for one of our filters.
+    pub(crate) fn merge_scanned(&mut self, id: PeerId, message: Message, version: Time, sent: Time) {
+        let entry = self.entry_of(id, message, version, sent);
+        self.merge(Entry { is_fetched: true, ..entry }, id);
+    }
+
+    /// The entry for a message that was published at a peer.
+    fn entry_of(&mut self, id: PeerId, message: Message, version: Time, sent: Time) -> Entry {
+        let (peer, context) = self.peer(id);
+        // An old hub does not follow the mesh clock. If its own clock is far behind, only the message's age counts.
+        let lag = context.mesh_time().saturating_sub(sent);
+        let is_behind = !peer.is_current() && lag > CLOCK_SKEW_MAX;
+        let clock = if is_behind { version.saturating_add(lag) } else { version };
+        Entry { version, ..Entry::new(message, &peer.record.node, context.clock.observe(clock, context.now)) }
+    }
+
+    /// Retains a copy from a peer that may publish its topic. The origin is only that peer's claim.
+    pub(crate) fn merge_copy(&mut self, id: PeerId, message: Message, provenance: Provenance) {
+        let Provenance { origin, clock, is_presumed } = provenance;
+        let at_origin = self.find_peer(&origin).map(|id| &self.peers[&id]);
+        let is_alive = origin == self.retained.node || at_origin.is_some_and(|peer| peer.link.is_some());
+        let is_denied = at_origin.is_some_and(|peer| !peer.record.may_publish(&message.topic));
+        if origin.len() > NODE_ID_MAX || is_denied || (is_presumed && is_alive) {
+            return;
+        }
+        let clock = self.context.clock.observe(clock, self.context.now);
+        let supplier = Some(self.peers[&id].record.node.clone()).filter(|sender| *sender != origin);
+        self.merge(
+            Entry { supplier, is_presumed, is_fetched: true, ..Entry::new(message, &origin, clock) },
+            id,
+        );
+    }
+
+    /// Keeps an entry if it is the newest, and offers it to all hubs but `sender`. If it was fetched, subscribers get
+    /// it now.
+    pub(crate) fn merge(&mut self, entry: Entry, sender: PeerId) {
+        let held = self.retained.get(&entry.message.topic);
+        if held.is_some_and(|held| entry.compare(held) != Ordering::Greater) {
+            return;
+        }
+        let is_change = match held {
+            // Each hub that has published a will has given it a slightly different clock.
+            Some(held) if held.is_presumed => held.message.payload != entry.message.payload,
+            Some(held) if !held.message.payload.is_empty() => true,
+            Some(_) | None => entry.is_current(self.context.now),
+        };
+        let message = entry.message.clone();
+        let is_update = entry.is_fetched && is_change;
+        if self.retained.replace(entry, &self.peers[&sender].record, &mut self.context) {
+            let others = self.peers.values_mut().filter(|peer| peer.id != sender);
+            others.for_each(|peer| peer.offer_later(&message.topic, &mut self.context));
+        }
+        if is_update {
+            self.route(&message, Source::Retained);
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Wills. A client's own hub stores its will, and publishes it when the connection ends or when the hub starts again.
+//!
+//! The other hubs hold a copy. If that hub falls silent, each of them *presumes* that its clients are dead, and
+//! publishes their wills to its own subscribers. When the hub is heard again, it has the last word: its retained
+//! messages replace the presumed ones. Subscribers that got a presumed will do not get the real one as well.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minicbor::{Decode, Encode};
+
+use crate::Broker;
+use crate::context::Context;
+use crate::frame::Item;
+use crate::limits::{HEARTBEAT_INTERVAL, OWNER_WILLS_MAX, SECOND, Time, WILL_SILENCE, WILLS_MAX};
+use crate::message::{Content, Message, Source};
+use crate::peer::{Peer, PeerId};
+use crate::retained::Entry;
+use crate::session::{Session, SessionId};
+use crate::store::Key;
+
+#[derive(Clone, Encode, Decode)]
+pub(crate) struct Will {
+    /// The will's message. Its expiry counts from time 0.
+    #[n(0)]
+    pub message: Message,
+    #[n(1)]
+    pub delay_s: u32,
+}
+
+/// The wills of another hub's clients, by number.
+#[derive(Default)]
+pub(crate) struct HeldWills {
+    /// The time of the hub's last message, or of our start.
+    pub heard: Time,
+    waiting: BTreeMap<u64, Will>,
+    /// The wills that we have published, as long as they are the last message of their hub on their topic.
+    published: BTreeMap<u64, Will>,
+    size: usize,
+}
+
+impl HeldWills {
+    pub(crate) fn new(now: Time) -> Self {
+        Self { heard: now, ..Self::default() }
+    }
+
+    pub(crate) fn insert(&mut self, number: u64, will: Will, is_published: bool) {
+        self.size += will.message.size();
+        if is_published { &mut self.published } else { &mut self.waiting }.insert(number, will);
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Will> {
+        let will = self.waiting.remove(&number).or_else(|| self.published.remove(&number))?;
+        self.size -= will.message.size();
+        Some(will)
+    }
+}
+
+/// The wills of our own clients.
+impl Broker {
+    pub(crate) fn fits_will(&self, will: &Message, owner: &str, replaced: Option<SessionId>) -> bool {
+        let others = self.sessions.values().filter(|session| Some(session.id) != replaced);
+        let size = |session: &Session| session.record.will.as_ref().map_or(0, |will| will.message.size());
+        let owned: usize = others.clone().filter(|session| session.record.owner == owner).map(size).sum();
+        owned + will.size() <= OWNER_WILLS_MAX && others.map(size).sum::<usize>() + will.size() <= WILLS_MAX
+    }
+
+    /// Gives a session the will from its CONNECT, and sends that to the other hubs.
+    pub(crate) fn register_will(&mut self, id: SessionId, will: Option<Will>) {
+        let Some(Will { message, delay_s }) = will else { return };
+        let (session, context) = self.session(id);
+        let number = context.clock.tick(context.now);
+        let message = Message::new(Content { will: Some(number), ..Content::clone(&message) });
+        // The end of the session ends the delay too.
+        let will = Will { message, delay_s: delay_s.min(session.record.expiry_s) };
+        session.record.will = Some(will.clone());
+        self.peers.values_mut().for_each(|peer| peer.send_will(&will, &mut self.context));
+    }
+
+    /// Tells the other hubs that a will is cancelled or has been published.
+    pub(crate) fn cancel_will(&mut self, will: &Will) {
+        let Some(number) = will.message.will else { return };
+        for peer in self.peers.values_mut() {
+            if peer.link.as_mut().is_some_and(|link| link.wills.remove(&number)) {
+                peer.enqueue(Item::WillEnded(number), &mut self.context);
+            }
+        }
+    }
+
+    /// Replaces all of our wills at a peer.
+    pub(crate) fn send_wills(&mut self, id: PeerId) {
+        let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.is_current()) else { return };
+        let wills = self.sessions.values().filter_map(|session| session.record.will.as_ref());
+        let wills: Vec<_> = wills.filter(|will| peer.may_receive(&will.message)).collect();
+        // The list comes first, so that ended wills make room.
+        peer.enqueue(
+            Item::Wills(wills.iter().filter_map(|will| will.message.will).collect()),
+            &mut self.context,
+        );
+        peer.link.iter_mut().for_each(|link| link.wills.clear());
+        wills.into_iter().for_each(|will| peer.send_will(will, &mut self.context));
+    }
+}
+
+impl Peer {
+    fn send_will(&mut self, will: &Will, context: &mut Context) {
+        if self.is_current()
+            && self.may_receive(&will.message)
+            && let Some((link, number)) = self.link.as_mut().zip(will.message.will)
+        {
+            if link.wills.is_empty() {
+                link.next_heartbeat = context.wake_after(HEARTBEAT_INTERVAL);
+            }
+            link.wills.insert(number);
+            self.enqueue(Item::Will(will.clone()), context);
+        }
+    }
+}
+
+/// The wills of other hubs' clients.
+impl Broker {
+    pub(crate) fn hold_will(&mut self, id: PeerId, will: Will) {
+        let waiting = &self.peers[&id].wills.waiting;
+        let Some(number) = will.message.will.filter(|number| !waiting.contains_key(number)) else { return };
+        self.release_will(id, number);
+        let (peer, context) = self.peer(id);
+        if peer.record.may_publish(&will.message.topic) && peer.wills.size + will.message.size() <= WILLS_MAX
+        {
+            context.store(Key::Will(id, number), (&will, false));
+            context.wake_after(WILL_SILENCE);
+            peer.wills.insert(number, will, false);
+        }
+    }
+
+    pub(crate) fn release_will(&mut self, id: PeerId, number: u64) {
+        let (peer, context) = self.peer(id);
+        if peer.wills.remove(number).is_some() {
+            context.delete(Key::Will(id, number));
+        }
+    }
+
+    /// Releases all wills of a peer but these.
+    pub(crate) fn keep_wills(&mut self, id: PeerId, numbers: &BTreeSet<u64>) {
+        let HeldWills { waiting, published, .. } = &self.peers[&id].wills;
+        let ended = waiting.keys().chain(published.keys()).filter(|number| !numbers.contains(number));
+        ended.copied().collect::<Vec<_>>().into_iter().for_each(|number| self.release_will(id, number));
+    }
+
+    /// Handles a message that a peer has published. Returns whether it is a will that our subscribers already have.
+    pub(crate) fn end_will(&mut self, id: PeerId, message: &Message) -> bool {
+        let published = &self.peers[&id].wills.published;
+        let is_repeated = message.will.is_some_and(|number| published.contains_key(&number));
+        let overtaken =
+            published.iter().filter(|(_, will)| !is_repeated && will.message.topic == message.topic);
+        let ended: Vec<_> = overtaken.map(|(number, _)| *number).chain(message.will).collect();
+        ended.into_iter().for_each(|number| self.release_will(id, number));
+        is_repeated
+    }
+
+    /// Publishes the wills of a peer that has been silent for too long.
+    pub(crate) fn expire_wills(&mut self, id: PeerId) {
+        let (peer, context) = self.peer(id);
+        let heard = peer.wills.heard;
+        let mut is_due =
+            |will: &Will| context.is_due(heard + WILL_SILENCE.max(Time::from(will.delay_s) * SECOND));
+        let due: Vec<_> = peer.wills.waiting.extract_if(.., |_, will| is_due(will)).collect();
+        for (number, will) in due {
+            let (peer, context) = self.peer(id);
+            context.store(Key::Will(id, number), (&will, true));
+            peer.wills.published.insert(number, will.clone());
+            peer.link.iter_mut().for_each(|link| link.was_silent = true);
+            if peer.record.may_publish(&will.message.topic) {
+                self.presume(id, will.message);
+            }
+        }
+    }
+
+    fn presume(&mut self, id: PeerId, message: Message) {
+        let message = message.rebase(0, self.context.now);
+        let record = &self.peers[&id].record;
+        let held = self.retained.get(&message.topic).filter(|_| message.retain);
+        // The will follows all that its hub has published. It precedes whatever others have published since then,
+        // such as the same client at another hub.
+        let own_clock = held.filter(|held| held.origin == record.node).map_or(0, |held| held.clock);
+        let clock = record.clock.max(own_clock) + 1;
+        if held.is_some_and(|held| held.clock > clock) {
+            return;
+        }
+        self.context.count("wills_of_silent_hubs");
+        let text = format!("published a will on behalf of {record}, which is silent");
+        self.context.inform(text, format!("topic {:?}", message.topic));
+        let entry = Entry { is_presumed: true, ..Entry::new(message.clone(), &record.node, clock) };
+        let is_known = held.is_some_and(|held| held.is_presumed && held.message.will == message.will);
+        if !is_known {
+            self.route(&message, Source::Hub);
+        }
+        if message.retain {
+            self.context.clock.observe(clock, self.context.now);
+            self.merge(entry, id);
+        }
+    }
+
+    /// Removes the retained wills that were published for a peer. Its offers bring the real values back.
+    pub(crate) fn withdraw_presumed_wills(&mut self, id: PeerId) {
+        let node = &self.peers[&id].record.node;
+        self.retained.remove_where(|entry| entry.is_presumed && entry.origin == *node, &mut self.context);
+    }
+}

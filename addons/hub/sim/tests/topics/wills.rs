@@ -1,0 +1,121 @@
+//! Wills of clients that die together with their hub.
+
+use super::client::{Client, NOTHING, SECOND, fetch, mesh, packet};
+
+const RETAINED_QOS_1: u8 = 3;
+
+#[test]
+fn a_hub_publishes_the_wills_of_its_last_run() {
+    for flags in [0, 2, 4] {
+        let mesh = &mut mesh(2, 0);
+        Client::connect(mesh, 0, "uid:0", "s").subscribe(mesh, "will");
+        let remote = Client::clean(mesh, 1).subscribe(mesh, "will");
+        Client::with_will(mesh, 0, "will", "gone", flags);
+        mesh.crash(0);
+        mesh.run(SECOND);
+        mesh.crash(0);
+        mesh.heal();
+        assert_eq!(remote.collect(mesh), ["gone"], "{flags}");
+        assert_eq!(Client::connect(mesh, 0, "uid:0", "s").collect(mesh), ["gone"], "{flags}");
+        mesh.run(600 * SECOND);
+        assert_eq!(remote.collect(mesh), NOTHING);
+    }
+}
+
+#[test]
+fn other_hubs_publish_a_will_once_after_a_minute_of_silence() {
+    for flags in [0, RETAINED_QOS_1] {
+        let mesh = &mut mesh(3, 0);
+        let subscribers = [1, 2].map(|hub| Client::clean(mesh, hub).subscribe(mesh, "state"));
+        let sensor = Client::with_will(mesh, 0, "state", "offline", flags);
+        mesh.run(3600 * SECOND);
+        sensor.publish(mesh, "state", "online", 1);
+        subscribers.iter().for_each(|subscriber| assert_eq!(subscriber.collect(mesh), ["online"]));
+        mesh.power_off(0);
+        mesh.run(55 * SECOND);
+        subscribers.iter().for_each(|subscriber| assert_eq!(subscriber.read(mesh), NOTHING));
+        mesh.run(4 * SECOND);
+        subscribers.iter().for_each(|subscriber| assert_eq!(subscriber.read(mesh), ["offline"]));
+        mesh.run(60 * SECOND);
+        assert_eq!(fetch(mesh, 1).len(), usize::from(flags & 1));
+        mesh.power_on(0);
+        mesh.heal();
+        mesh.run(60 * SECOND);
+        subscribers.iter().for_each(|subscriber| assert_eq!(subscriber.read(mesh), NOTHING));
+        assert_eq!(fetch(mesh, 1).len(), usize::from(flags & 1));
+    }
+}
+
+#[test]
+fn a_will_survives_a_restart_of_the_hub_that_holds_it() {
+    let mesh = &mut mesh(2, 0);
+    Client::with_will(mesh, 0, "state", "offline", RETAINED_QOS_1).retain(mesh, "state", "online");
+    mesh.run(SECOND);
+    mesh.power_off(0);
+    mesh.crash(1);
+    mesh.run(60 * SECOND);
+    assert_eq!(fetch(mesh, 1), ["offline"]);
+}
+
+#[test]
+fn a_client_that_was_only_unreachable_is_online_again_afterwards() {
+    for is_link_lost in [true, false] {
+        let mesh = &mut mesh(3, 0);
+        let watcher = Client::clean(mesh, 1).subscribe(mesh, "state");
+        let sensor = Client::with_will(mesh, 0, "state", "offline", RETAINED_QOS_1);
+        sensor.retain(mesh, "state", "online");
+        assert_eq!(watcher.collect(mesh), ["online"]);
+        if is_link_lost {
+            mesh.cut(0, 1);
+            mesh.run(80 * SECOND);
+            assert_eq!(fetch(mesh, 2), ["online"], "this hub still hears the sensor's hub");
+        } else {
+            mesh.delay = 70 * SECOND;
+            mesh.run(65 * SECOND);
+            mesh.delay = SECOND / 100;
+        }
+        assert_eq!(watcher.collect(mesh), ["offline"]);
+        mesh.heal();
+        mesh.run(200 * SECOND);
+        assert_eq!(watcher.collect(mesh), ["online"]);
+        (0..3).for_each(|hub| assert_eq!(fetch(mesh, hub), ["online"]));
+        mesh.close(sensor.0);
+        assert_eq!(watcher.collect(mesh), ["offline"]);
+    }
+}
+
+#[test]
+fn a_will_does_not_replace_the_state_of_a_client_that_has_moved_to_another_hub() {
+    let mesh = &mut mesh(2, 0);
+    Client::with_will(mesh, 0, "state", "offline", RETAINED_QOS_1);
+    mesh.run(SECOND);
+    mesh.power_off(0);
+    mesh.run(10 * SECOND);
+    Client::clean(mesh, 1).retain(mesh, "state", "online");
+    let watcher = Client::clean(mesh, 1).subscribe(mesh, "state");
+    mesh.run(120 * SECOND);
+    assert_eq!(watcher.collect(mesh), ["online"]);
+}
+
+#[test]
+fn a_cancelled_will_is_never_published_and_ends_the_heartbeats() {
+    for is_linked in [true, false] {
+        let mesh = &mut mesh(2, 0);
+        let watcher = Client::clean(mesh, 1).subscribe(mesh, "state");
+        let sensor = Client::with_will(mesh, 0, "state", "offline", 2);
+        mesh.run(SECOND);
+        if !is_linked {
+            mesh.cut(0, 1);
+        }
+        mesh.send(sensor.0, packet(0xe0, &[]));
+        mesh.heal();
+        mesh.run(SECOND);
+        let before = mesh.link_bytes();
+        mesh.run(600 * SECOND);
+        assert_eq!(mesh.link_bytes(), before);
+        mesh.crash(0);
+        mesh.run(100 * SECOND);
+        mesh.heal();
+        assert_eq!(watcher.collect(mesh), NOTHING);
+    }
+}

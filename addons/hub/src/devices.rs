@@ -1,0 +1,199 @@
+//! The devices on the LAN that may connect without being members: their passwords and their topics.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use data_encoding::BASE32_DNSSEC;
+use hub_engine::{Action, Grants};
+use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::file;
+use crate::limits::{DEVICE_FILTERS_MAX, DEVICES_MAX, NAME_MAX, PASSWORD_ITERATIONS};
+
+pub(crate) struct Devices {
+    path: PathBuf,
+    all: watch::Sender<BTreeMap<String, Device>>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Device {
+    pub(crate) rules: Rules,
+    password: PasswordHash,
+}
+
+/// The rights of a device.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Rules {
+    /// Topic filters.
+    pub(crate) publish: Vec<String>,
+    pub(crate) subscribe: Vec<String>,
+    pub(crate) needs_tls: bool,
+}
+
+/// The password that a device shall have.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Password {
+    /// The one that it has, or a random one for a new device.
+    Unchanged,
+    Random,
+    Given(String),
+}
+
+/// PBKDF2 with HMAC-SHA-256 (RFC 8018, section 5.2).
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct PasswordHash {
+    iterations: std::num::NonZeroU32,
+    salt: [u8; 16],
+    hash: [u8; 32],
+}
+
+impl Devices {
+    pub(crate) fn open(path: &Path) -> Result<Self> {
+        Ok(Self { path: path.into(), all: watch::Sender::new(file::read(path)?) })
+    }
+
+    /// All devices by name, now and after each change.
+    pub(crate) fn watch(&self) -> watch::Receiver<BTreeMap<String, Device>> {
+        self.all.subscribe()
+    }
+
+    /// Adds a device, or changes it. Without any filter, it keeps its topics or gets those with its name. Returns its
+    /// rules, and its password if that is a new random one.
+    pub(crate) fn add(
+        &self,
+        name: &str,
+        rules: Rules,
+        password: Password,
+    ) -> Result<(Rules, Option<String>)> {
+        let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+        ensure!(
+            is_plain && (1..=NAME_MAX).contains(&name.len()),
+            "a device's name has up to {NAME_MAX} letters, digits, '.', '_' and '-'"
+        );
+        let mut all = self.all.borrow().clone();
+        let earlier = all.remove(name);
+        ensure!(
+            all.len() < DEVICES_MAX,
+            "this hub has {DEVICES_MAX} devices: remove one with `hopmesh hub device remove`"
+        );
+        let rules = rules.complete(name, earlier.as_ref().map(|device| &device.rules))?;
+        // Some devices take no more than 32 characters.
+        let random = BASE32_DNSSEC.encode(&sdk::random::<15>());
+        let (password, shown) = match (password, earlier) {
+            (Password::Unchanged, Some(earlier)) => (earlier.password, None),
+            (Password::Given(given), _) => {
+                ensure!(!given.is_empty(), "the password is empty: write it to standard input");
+                (PasswordHash::new(&given), None)
+            }
+            (Password::Unchanged | Password::Random, _) => (PasswordHash::new(&random), Some(random)),
+        };
+        all.insert(name.into(), Device { rules: rules.clone(), password });
+        self.save(all).map(|()| (rules, shown))
+    }
+
+    pub(crate) fn remove(&self, name: &str) -> Result<()> {
+        let mut all = self.all.borrow().clone();
+        ensure!(
+            all.remove(name).is_some(),
+            "there is no device {name:?}: `hopmesh hub device list` lists them"
+        );
+        self.save(all)
+    }
+
+    fn save(&self, all: BTreeMap<String, Device>) -> Result<()> {
+        file::write(&self.path, &all)?;
+        self.all.send_replace(all);
+        Ok(())
+    }
+}
+
+impl Device {
+    /// Takes some milliseconds, on purpose.
+    pub(crate) fn has_password(&self, password: &[u8]) -> bool {
+        let PasswordHash { iterations, salt, hash } = &self.password;
+        pbkdf2::verify(PBKDF2_HMAC_SHA256, *iterations, salt, password, hash).is_ok()
+    }
+}
+
+impl Rules {
+    pub(crate) fn grants(&self) -> Grants {
+        let publish = self.publish.iter().map(|filter| (Action::Publish, filter.clone()));
+        Grants(
+            publish.chain(self.subscribe.iter().map(|filter| (Action::Subscribe, filter.clone()))).collect(),
+        )
+    }
+
+    /// Checks the filters, and fills in what the command has left out.
+    fn complete(mut self, name: &str, earlier: Option<&Self>) -> Result<Self> {
+        for filter in self.publish.iter().chain(&self.subscribe) {
+            ensure!(
+                hub_broker::is_filter(filter) && !filter.starts_with("$share/"),
+                "{filter:?} is not a topic filter: + replaces a whole level, and # must be the last one"
+            );
+        }
+        ensure!(
+            self.publish.len() + self.subscribe.len() <= DEVICE_FILTERS_MAX,
+            "a device has at most {DEVICE_FILTERS_MAX} filters: use wildcards"
+        );
+        if self.publish.is_empty() && self.subscribe.is_empty() {
+            // The layouts of ESPHome, of Tasmota and Shelly, and of Home Assistant's discovery.
+            let own = vec![format!("{name}/#"), format!("+/{name}/#"), format!("homeassistant/+/{name}/#")];
+            self.publish = earlier.map_or_else(|| own.clone(), |rules| rules.publish.clone());
+            self.subscribe = earlier.map_or(own, |rules| rules.subscribe.clone());
+        }
+        self.needs_tls |= earlier.is_some_and(|rules| rules.needs_tls);
+        Ok(self)
+    }
+}
+
+impl PasswordHash {
+    fn new(password: &str) -> Self {
+        let mut new = Self { iterations: PASSWORD_ITERATIONS, salt: sdk::random(), hash: [0; 32] };
+        pbkdf2::derive(PBKDF2_HMAC_SHA256, new.iterations, &new.salt, password.as_bytes(), &mut new.hash);
+        new
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_keeps_what_it_does_not_name_and_the_file_has_no_password() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("devices.json");
+        let devices = Devices::open(&path).unwrap();
+        let with_tls = Rules { needs_tls: true, ..Rules::default() };
+        let (rules, password) = devices.add("plug", with_tls, Password::Unchanged).unwrap();
+        let password = password.unwrap();
+        assert!(rules.grants().allows(Action::Publish, "tele/plug/power"));
+        assert!(!rules.grants().allows(Action::Subscribe, "tele/door/code"));
+
+        let narrow = Rules { publish: vec!["a".into()], ..Rules::default() };
+        assert_eq!(devices.add("plug", narrow.clone(), Password::Unchanged).unwrap().1, None);
+        let stored = Devices::open(&path).unwrap().watch().borrow()["plug"].clone();
+        assert_eq!(stored.rules, Rules { needs_tls: true, ..narrow });
+        assert!(stored.has_password(password.as_bytes()) && !stored.has_password(b""));
+        assert!(!std::fs::read_to_string(&path).unwrap().contains(&password));
+
+        let (rules, _) = devices.add("plug", Rules::default(), Password::Random).unwrap();
+        assert_eq!(rules, stored.rules);
+        assert!(!devices.watch().borrow()["plug"].has_password(password.as_bytes()));
+    }
+
+    #[test]
+    fn invalid_names_filters_and_passwords_change_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let devices = Devices::open(&directory.path().join("devices.json")).unwrap();
+        for name in ["", "#", "+", "a/b"] {
+            assert!(devices.add(name, Rules::default(), Password::Random).is_err(), "{name}");
+        }
+        let invalid = Rules { subscribe: vec!["a/#/b".into()], ..Rules::default() };
+        assert!(devices.add("plug", invalid, Password::Random).is_err());
+        assert!(devices.add("plug", Rules::default(), Password::Given(String::new())).is_err());
+        assert!(devices.watch().borrow().is_empty());
+    }
+}
