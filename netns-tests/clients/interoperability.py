@@ -231,7 +231,7 @@ class Version5(Version3):
         self.assertEqual(self.payloads(client), ["small"])
         self.assertTrue(self.payloads() == [large, "small"])
         raw = Raw(HERE, self.version)
-        raw.stream.write(b"\x30\xff\xff\x7f")
+        raw.stream.write(b"\x30\xff\xff\xff\x7f")
         raw.stream.flush()
         raw.expect_disconnect(0x95)
 

@@ -4,7 +4,7 @@ import { Effect, FetchHttpClient, Logger, LogLevel, Schema, Stream, WebChannel }
 import { connectViaWebSocket, makeMeshNode, WebmeshSchema } from '@livestore/webmesh'
 
 const options = globalThis.options ?? JSON.parse(process.argv[2])
-const { name, url, peers, count = Infinity, pause = 0, stall = 0, worker, survey } = options
+const { name, url, peers, count = Infinity, pause = 0, stall = 0, worker, survey, mode = 'proxy' } = options
 // The other fields cover the encodings that the hub must accept.
 const schema = Schema.Struct({ number: Schema.Number, other: Schema.Any })
 const other = [new Date(0), new Date(1), new Date(-1), undefined, null, 1.5, 2n ** 40n, new Uint8Array(300), { é: '🌱' }]
@@ -16,7 +16,7 @@ const print = (channel, line) =>
   )
 
 function* converse(node, target) {
-  const channel = yield* node.makeChannel({ target, channelName: 'numbers', schema, mode: 'proxy' })
+  const channel = yield* node.makeChannel({ target, channelName: 'numbers', schema, mode })
   yield* print(channel, ({ number }) => `from ${target} ${number}`)
   for (let number = 0; number < count; number++) {
     // Block the event loop during the send, so that the package misses the acknowledgement and resends.
@@ -43,6 +43,8 @@ await Effect.gen(function* () {
   const news = yield* node.makeBroadcastChannel({ channelName: 'news', schema: Schema.String })
   yield* print(news, (sender) => `broadcast ${sender}`)
   yield* Effect.forkScoped(connectViaWebSocket({ node: root, url }))
+  // The package does not repeat a worker's request for a direct channel when the tab gets its edge.
+  while (mode === 'direct' && !(yield* root.edgeKeys).has('ws')) yield* Effect.sleep(10)
   yield* Effect.forEach(peers, (peer) => Effect.gen(() => converse(node, peer)), { concurrency: 'unbounded' })
   yield* news.send(name)
   while (survey) yield* Effect.promise(() => root.debug.requestTopology())

@@ -32,6 +32,13 @@ impl<'m> AddOn<'m> {
         wait_until("the service has ended", DEADLINE, || (!self.process.runs()).then_some(()));
     }
 
+    /// Stops it with SIGTERM and starts it again.
+    pub fn restart_gracefully(&mut self) {
+        self.process.signal(Signal::TERM);
+        wait_until("the service has ended", DEADLINE, || (!self.process.runs()).then_some(()));
+        self.restart();
+    }
+
     /// Kills it and starts it again.
     pub fn restart(&mut self) {
         self.kill();

@@ -2,7 +2,13 @@
 
 use serde_json::Value;
 
-use crate::{AddOn, DEADLINE, Machine, wait_until};
+use crate::{AddOn, DEADLINE, Machine, Process, wait_until};
+
+/// Unpacks mosquitto from the folder `$1` into a new folder in `$0`, and runs it with the settings `$2`.
+const MOSQUITTO: &str = r#"cd "$(mktemp -d -p "$0")"
+dpkg-deb --extract "$(ls "$1"/mosquitto_*.deb | tail -n 1)" .
+printf 'user root\nallow_anonymous true\n%s\n' "$2" >mosquitto.conf
+exec usr/sbin/mosquitto -c mosquitto.conf"#;
 
 /// A running hub. Dropping it kills it.
 pub struct Hub<'m> {
@@ -34,6 +40,20 @@ impl<'m> Hub<'m> {
         hubs
     }
 
+    /// Starts Debian's mosquitto, to bridge it to a hub or to compare the two.
+    ///
+    /// # Panics
+    /// If it does not start.
+    #[must_use]
+    pub fn mosquitto(machine: &Machine, settings: &str) -> Process {
+        let packages = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian");
+        let process =
+            machine.start(&["sh", "-ec", MOSQUITTO, &machine.folder().to_string_lossy(), packages, settings]);
+        let running = process.wait_stderr(DEADLINE, |log| log.find(" running"));
+        assert!(running.is_some(), "`cargo xtask test netns` downloads mosquitto: {}", process.stderr());
+        process
+    }
+
     /// Waits until the hub has links to exactly `count` others.
     pub fn await_links(&self, count: usize) {
         wait_until(&format!("the hub of {} has {count} links", self.machine.name()), DEADLINE, || {
@@ -51,6 +71,17 @@ impl<'m> Hub<'m> {
     /// Kills the hub and starts it again.
     pub fn restart(&mut self) {
         self.service.restart();
+    }
+
+    /// Stops the hub with SIGTERM and starts it again.
+    pub fn restart_gracefully(&mut self) {
+        self.service.restart_gracefully();
+    }
+
+    /// The log of the current process.
+    #[must_use]
+    pub fn log(&self) -> String {
+        self.service.process.stderr()
     }
 
     /// The URL for the program with this name.

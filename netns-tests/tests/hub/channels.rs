@@ -149,6 +149,39 @@ fn the_documented_example_and_mqtt_js_run_in_chromium() {
     await_text(&a.launch(&[], &["topic", "subscribe", "page/answer"], None), "seen 21.5");
 }
 
+#[test]
+fn a_direct_channel_is_reported_with_the_advice_to_use_proxy() {
+    let lab = Lab::new();
+    let machines = ["a", "b"].map(|name| lab.machine(name));
+    let [a, b] = &machines;
+    let hubs = hubs(&machines);
+    let direct =
+        |name, peer| json!({"name": name, "url": hubs[0].token(name), "peers": [peer], "mode": "direct"});
+    let mut with_worker = direct("tab", "bob");
+    with_worker["worker"] = "worker".into();
+    let _programs = [
+        node(a, PEER, &with_worker),
+        node(a, PEER, &direct("ana", "bob")),
+        node(a, PEER, &direct("alone", "nobody")),
+        node(b, PEER, &json!({"name": "bob", "url": hubs[1].token("bob"), "peers": ["ana"]})),
+    ];
+    for words in [
+        r#"the channel "numbers" from "worker" to "bob" cannot open"#,
+        r#""ana" has not created the channel "numbers" that "bob" waits for"#,
+        r#""alone" is connected but has opened no channel"#,
+    ] {
+        wait_until(words, PATIENCE, || {
+            let status = hubs[0].status();
+            let lines =
+                ["problems", "hints"].into_iter().filter_map(|list| status[list].as_array()).flatten();
+            let status = lines.filter_map(Value::as_str).collect::<Vec<_>>().join("\n");
+            let advises =
+                |text: &str| text.lines().any(|line| line.contains(words) && line.contains("'proxy'"));
+            (advises(&status) && advises(&hubs[0].log())).then_some(())
+        });
+    }
+}
+
 /// Joins the machines into a network and starts their hubs.
 fn hubs<const N: usize>(machines: &[Machine; N]) -> [Hub<'_>; N] {
     machines[0].up();

@@ -1,5 +1,8 @@
 //! The add-on `hopmesh-hub`.
 
 mod channels;
+mod durability;
+mod home;
+mod mosquitto;
 mod service;
 mod topics;

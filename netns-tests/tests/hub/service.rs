@@ -55,9 +55,10 @@ fn mistakes_get_an_error_with_the_solution() {
     assert_fails(&a, &["topic", "publish", "a\tb", "x", "--qos", "0"], "control characters");
     assert_fails(&a, &["topic", "subscribe", "a/#/b"], "must be the last");
     assert_fails(&a, &["hub", "token", "two words"], "letters, digits");
+    assert_fails(&a, &["hub", "device", "remove", "plug"], "hub device list");
     assert_fails(&a, &["hub", "revoke", "shop"], "no token");
-    let large = a.launch(&[], &["topic", "publish", "a"], Some(&vec![0; 2 << 20])).done(DEADLINE);
-    assert!(large.stderr.contains("smaller than"), "{large:?}");
+    let large = a.launch(&[], &["topic", "publish", "a"], Some(&vec![0; 5 << 20])).done(DEADLINE);
+    assert!(large.stderr.contains("HOPMESH_HUB_SIZE_LIMIT"), "{large:?}");
 
     let url = hub.token("shop");
     assert_eq!(hub.token("shop"), url);

@@ -3,37 +3,10 @@
 
 use std::fs;
 
-use netns_tests::{DEADLINE, Hub, Lab, Machine, Process, npm, wait_until};
+use netns_tests::{DEADLINE, Hub, Lab, Machine, npm, wait_until};
 use rustix::process::Signal;
 
-const CLIENTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clients");
-
-fn shell(machine: &Machine, line: &str) -> String {
-    machine.start(&["sh", "-ec", line]).done(6 * DEADLINE).ok()
-}
-
-fn python(machine: &Machine, script: &str) {
-    shell(machine, &format!("exec /usr/bin/python3 -B '{CLIENTS}'/{script}"));
-}
-
-/// Starts `mosquitto_sub` and waits for its SUBACK.
-fn subscribe(machine: &Machine, options: &str) -> Process {
-    let process =
-        machine.start(&["sh", "-c", &format!("exec stdbuf -oL mosquitto_sub -d -F '> %p' {options}")]);
-    let is_subscribed = process.wait_stdout(DEADLINE, |text| text.contains("Subscribed").then_some(()));
-    assert!(is_subscribed.is_some(), "{}{}", process.stdout(), process.stderr());
-    process
-}
-
-/// The payloads of a subscriber that ends by itself.
-fn payloads(subscriber: Process) -> Vec<String> {
-    subscriber
-        .done(6 * DEADLINE)
-        .ok()
-        .lines()
-        .filter_map(|line| Some(line.strip_prefix("> ")?.into()))
-        .collect()
-}
+use super::mosquitto::{CLIENTS, payloads, python, shell, subscribe};
 
 /// Denies everything but these rules, and waits until `other` has them.
 fn allow(admin: &Machine, other: &Machine, rules: &[(&str, &[&str])]) {

@@ -8,7 +8,7 @@ use crate::privilege::Privilege;
 use crate::process::{Failure, announce, checkout, run, unusable};
 
 /// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
-const PACKAGES: [&str; 60] = [
+const PACKAGES: [&str; 61] = [
     "bind9-dnsutils",
     // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
@@ -51,7 +51,8 @@ const PACKAGES: [&str; 60] = [
     "libcurl3-gnutls",
     "libglib2.0-0",
     "libsystemd-shared",
-    // Dependencies of PostgreSQL and of the SSH server, which are only downloaded.
+    // Dependencies of mosquitto, PostgreSQL and the SSH server, which are only downloaded.
+    "libdlt2",
     "libwrap0",
     "libxml2",
     "lintian",
@@ -110,13 +111,14 @@ pub(crate) const FOR_PLATFORMS: &[&str] = &[
 /// Packages that tests unpack in an isolated folder. They must never be installed: systemd-resolved
 /// would replace the host's resolv.conf, NetworkManager would take over its interfaces, ufw and firewalld would close its
 /// ports, and the two packages with `resolvconf` conflict. tayga would start a NAT, and Caddy a web server.
-/// avahi-daemon would announce the host on its local network. PostgreSQL and OpenSSH would start servers.
-const DOWNLOADED: [&str; 15] = [
+/// avahi-daemon would announce the host on its local network. PostgreSQL, OpenSSH and mosquitto would start servers.
+const DOWNLOADED: [&str; 16] = [
     "avahi-daemon",
     "caddy",
     "dnsmasq-base",
     "firewalld",
     "libndp0",
+    "mosquitto",
     "network-manager",
     "openresolv",
     "openssh-server",

@@ -16,6 +16,9 @@ const HUB_PORT: u16 = 1883;
 /// The brokers' ports, each with its `set_tcp_nodelay` setting. One setting gives lower latency and the other higher
 /// throughput; the better result is reported.
 const MOSQUITTO: [(u16, bool); 2] = [(1884, true), (1885, false)];
+/// By default, mosquitto has only 20 messages in flight, which would favour the hub. With persistence, it saves its
+/// state every 30 minutes, and does not wait for the disk before it acknowledges.
+const SETTINGS: &str = "max_inflight_messages 1000\npersistence true";
 const PAYLOAD: [u8; 64] = [0; 64];
 /// Messages in one write. Two bursts are under way at a time, which is below both brokers' queue limits.
 const BURST: u16 = 200;
@@ -30,6 +33,24 @@ const SUBSCRIBE: u8 = 0x82;
 /// Messages per second, p50 and p99 in µs, and CPU time per message in µs.
 type Figures = [f64; 4];
 
+/// One row of the table.
+#[derive(Clone, Copy)]
+struct Case {
+    machines: usize,
+    qos: u8,
+    /// Whether the subscriber has a persistent session.
+    is_persistent: bool,
+}
+
+const CASES: [Case; 6] = [
+    Case { machines: 1, qos: 0, is_persistent: false },
+    Case { machines: 1, qos: 1, is_persistent: false },
+    Case { machines: 1, qos: 1, is_persistent: true },
+    Case { machines: 2, qos: 0, is_persistent: false },
+    Case { machines: 2, qos: 1, is_persistent: false },
+    Case { machines: 2, qos: 1, is_persistent: true },
+];
+
 /// Prints the table.
 ///
 /// # Errors
@@ -40,9 +61,10 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     let hubs = Hub::linked([&a, &b]);
     let idle_mb = rss_kib(hubs[0].pid()) as f64 * 1024.0 / 1e6;
     let bridged = MOSQUITTO.map(|(port, is_nodelay)| {
-        let settings = format!("set_tcp_nodelay {is_nodelay}\nlistener {port}\n");
-        let bridge = format!("{settings}connection b\naddress {}:{port}\ntopic 2 out 1\n", joined.v4);
-        let brokers = [mosquitto(&b, &settings), mosquitto(&a, &bridge)];
+        let settings = format!("{SETTINGS}\nset_tcp_nodelay {is_nodelay}\nlistener {port}\n");
+        let bridge =
+            format!("{settings}connection b\naddress {}:{port}\ntopic 2 out 1\ntopic 4 out 1\n", joined.v4);
+        let brokers = [Hub::mosquitto(&b, &settings), Hub::mosquitto(&a, &bridge)];
         brokers[0]
             .wait_stderr(DEADLINE, |log| log.find("New bridge connected"))
             .expect("the bridge connects");
@@ -53,14 +75,16 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     let contenders = [(HUB_PORT, hubs.each_ref().map(Hub::pid)), first, second];
 
     let mut text =
-        "| machines | QoS | messages/s | p50, µs | p99, µs | CPU, µs/message |\n|---|---|---|---|---|---|\n"
+        "| machines | QoS | session | messages/s | p50, µs | p99, µs | CPU, µs/message |\n|---|---|---|---|---|---|---|\n"
             .to_owned();
-    for (topic, to, qos) in [(b'1', &a, 0), (b'1', &a, 1), (b'2', &b, 0), (b'2', &b, 1)] {
+    for case in CASES {
+        let to = [&a, &b][case.machines - 1];
         let duration = Duration::from_secs(arguments.seconds.into());
         let round =
-            |_| contenders.map(|(port, pids)| Flow::open([&a, to], port, topic, qos).measure(pids, duration));
+            |_| contenders.map(|(port, pids)| Flow::open([&a, to], port, case).measure(pids, duration));
         let rounds: Vec<[Figures; 3]> = (0..arguments.rounds).map(round).collect();
-        text += &format!("| {} | {qos} |", char::from(topic));
+        let session = if case.is_persistent { "persistent" } else { "clean" };
+        text += &format!("| {} | {} | {session} |", case.machines, case.qos);
         for (figure, digits) in [0, 0, 0, 1].into_iter().enumerate() {
             let [hub, first, second] = [0, 1, 2]
                 .map(|which| median(&rounds.iter().map(|round| round[which][figure]).collect::<Vec<_>>()));
@@ -78,17 +102,6 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     if arguments.writes { page::write("topics", &text) } else { Ok(()) }
 }
 
-/// By default, mosquitto has only 20 messages in flight, which would favour the hub.
-fn mosquitto(machine: &Machine, settings: &str) -> Process {
-    let path = machine.folder().join("mosquitto.conf");
-    let common = "user root\nallow_anonymous true\nmax_inflight_messages 1000";
-    std::fs::write(&path, format!("{common}\n{settings}")).expect("the test's folder must be writable");
-    let process = machine.start(&["mosquitto", "-c", &path.to_string_lossy()]);
-    let running = process.wait_stderr(DEADLINE, |log| log.find(" running"));
-    assert!(running.is_some(), "this needs the Debian package mosquitto: {}", process.stderr());
-    process
-}
-
 /// A publisher and a subscriber of one topic.
 struct Flow {
     publisher: Client,
@@ -99,8 +112,12 @@ struct Flow {
 }
 
 impl Flow {
-    fn open(machines: [&Machine; 2], port: u16, topic: u8, qos: u8) -> Self {
-        let [publisher, mut subscriber] = machines.map(|machine| Client::connect(machine, port));
+    fn open(machines: [&Machine; 2], port: u16, case: Case) -> Self {
+        // A persistent session outlives its flow, so it has a topic of its own. The even ones are bridged.
+        let topic = b'0' + case.machines as u8 + 2 * u8::from(case.is_persistent);
+        let qos = case.qos;
+        let publisher = Client::connect(machines[0], port, false);
+        let mut subscriber = Client::connect(machines[1], port, case.is_persistent);
         subscriber.queue(SUBSCRIBE, &[&[0, 1, 0, 1, topic, qos]]);
         subscriber.read();
         Self { publisher, subscriber, topic, qos, last_id: 0 }
@@ -164,7 +181,7 @@ struct Client {
 }
 
 impl Client {
-    fn connect(machine: &Machine, port: u16) -> Self {
+    fn connect(machine: &Machine, port: u16, is_persistent: bool) -> Self {
         let stream = wait_until("the broker listens", DEADLINE, || {
             machine.enter(|| TcpStream::connect((Ipv4Addr::LOCALHOST, port))).ok()
         });
@@ -173,9 +190,10 @@ impl Client {
             .and_then(|()| stream.set_read_timeout(Some(DEADLINE)))
             .expect("the socket must accept the option");
         let mut client = Self { stream: BufReader::with_capacity(1 << 16, stream), queued: vec![] };
-        // A clean session, without keepalive or client ID.
-        client.queue(CONNECT, &[b"\0\x04MQTT\x04\x02\0\0\0\0"]);
-        assert_eq!(client.read(), [0, 0], "the broker has refused the client");
+        // The flags, no keepalive, and the client ID.
+        let session: &[u8] = if is_persistent { b"\0\0\0\0\x01p" } else { b"\x02\0\0\0\0" };
+        client.queue(CONNECT, &[b"\0\x04MQTT\x04", session]);
+        assert_eq!(client.read()[1], 0, "the broker has refused the client");
         client
     }
 

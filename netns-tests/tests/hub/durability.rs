@@ -1,0 +1,76 @@
+//! Acknowledged messages, retained messages and wills survive outages, restarts and crashes.
+#![cfg(test)]
+
+use netns_tests::{AddOn, DEADLINE, Hub, Lab, wait_until};
+
+use super::mosquitto::{payloads, shell, subscribe};
+
+#[test]
+fn an_outage_with_a_restart_and_a_crash_loses_no_acknowledged_message() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    let [mut hub, _other] = Hub::linked([&a, &b]);
+    let session = "mosquitto_sub -c -i logger -q 2 -t meter";
+    shell(&b, &format!("{session} -E"));
+    b.unplug();
+    shell(&a, "seq 20 | mosquitto_pub -t meter -q 2 -l");
+    hub.restart_gracefully();
+    shell(&a, "seq 21 40 | mosquitto_pub -t meter -q 2 -l");
+    hub.restart();
+    b.plug();
+    assert_eq!(shell(&b, &format!("exec {session} -C 40")), shell(&b, "seq 40"));
+}
+
+#[test]
+fn a_retained_value_outlives_its_machine_and_a_will_follows_its_hubs_return() {
+    let lab = Lab::new();
+    let (server, _, laptop, _) = lab.pair();
+    let [mut hub, mut other] = Hub::linked([&server, &laptop]);
+    shell(
+        &server,
+        "mosquitto_pub -r -q 1 -t house/door -m unlock; mosquitto_pub -r -q 1 -t house/old -m config",
+    );
+    let await_retained = |hub: &Hub, count: u64| {
+        wait_until("the copies have arrived", DEADLINE, || {
+            (hub.status()["topics"]["retained"] == count).then_some(())
+        });
+    };
+    await_retained(&other, 2);
+    shell(&laptop, "mosquitto_pub -r -q 1 -t house/door -m lock; mosquitto_pub -r -q 1 -t house/old -n");
+    await_retained(&hub, 1);
+    // The SUBACK at the server follows the laptop's messages, and thus the server's commit.
+    drop(subscribe(&server, "-t barrier"));
+    other.kill();
+    hub.restart();
+    assert_eq!(payloads(subscribe(&server, "-t 'house/#' -C 1")), ["lock"]);
+
+    shell(&server, "mosquitto_sub -c -i watcher -q 1 -t sensor -E");
+    other.restart();
+    other.await_links(1);
+    let sensor = subscribe(&laptop, "-t none --will-topic sensor --will-payload gone");
+    other.kill();
+    drop(sensor);
+    other.restart();
+    assert_eq!(shell(&server, "exec mosquitto_sub -c -i watcher -q 1 -t sensor -C 1"), "gone\n");
+}
+
+#[test]
+fn a_message_is_not_acknowledged_if_the_disk_fails() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    a.up();
+    let hub = AddOn::start(&a, &[], &["hub", "run"]);
+    shell(&a, "mosquitto_sub -c -i logger -q 1 -t meter -E; mosquitto_pub -q 1 -t meter -m stored");
+    let pid = hub.process.pid().to_string();
+    let faults =
+        a.start(&["strace", "-f", "-e", "trace=fdatasync", "-e", "inject=fdatasync:error=EIO", "-p", &pid]);
+    assert!(faults.wait_stderr(DEADLINE, |log| log.find("attached")).is_some(), "{}", faults.stderr());
+    let published = a.run(&["mosquitto_pub", "-d", "-q", "1", "-t", "meter", "-m", "lost"]);
+    assert!(published.code != Some(0) && !published.stdout.contains("PUBACK"), "{published:?}");
+    let advice = hub.process.wait_stderr(DEADLINE, |log| log.find("check the free space"));
+    assert!(advice.is_some(), "{}", hub.process.stderr());
+    drop(faults.done(DEADLINE));
+
+    let _hub = Hub::start(&a);
+    assert_eq!(shell(&a, "exec mosquitto_sub -c -i logger -q 1 -t meter -C 1"), "stored\n");
+}
