@@ -74,8 +74,10 @@ impl<'m> Member<'m> {
 
     /// Writes a self-signed certificate for `name` to `etc/trusted.pem`, with the clock `days` in the past.
     pub(crate) fn sign(&self, name: &str, days: u32) {
+        // faketime fails if a killed one with the same process ID has left its semaphore in /dev/shm.
+        let own_shm = r#"unshare --mount sh -ec 'mount -t tmpfs shm /dev/shm; exec "$0" "$@"'"#;
         let script = format!(
-            "faketime -f -{days}d openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test \
+            "{own_shm} faketime -f -{days}d openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test \
              -addext basicConstraints=CA:FALSE -addext 'subjectAltName=DNS:{name}' \
              -out etc/trusted.pem -keyout etc/key.pem"
         );
