@@ -59,6 +59,7 @@ pub(crate) const CRATES: &[Crate] = &[
         &[
             "hopmesh",
             "hopmesh-config",
+            "hopmesh-hub-broker",
             "hopmesh-hub-engine",
             "hopmesh-hub-switch",
             "hopmesh-nsm",

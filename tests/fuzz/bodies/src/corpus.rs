@@ -76,6 +76,7 @@ pub fn corpus() -> Vec<Seed> {
         crate::addons::seeds(),
         crate::krpc::seeds(),
         crate::standard::seeds(),
+        crate::broker::seeds(),
         crate::switch::seeds(),
     ]
     .concat()

@@ -11,6 +11,7 @@
 mod access;
 mod addons;
 mod address_record;
+mod broker;
 pub mod corpus;
 mod credential;
 mod datagram;
@@ -47,9 +48,11 @@ pub const TARGETS: &[(&str, Body)] = &[
     ("filter", access::filter),
     ("handshake", message::handshake),
     ("address_record", address_record::address_record),
+    ("hub_link", broker::link),
     ("invite", text::invite),
     ("krpc", krpc::krpc),
     ("merge", merge::merge),
+    ("mqtt", broker::mqtt),
     ("name", text::name),
     ("nsm", nsm::fuzz::message),
     ("packet", packet::packet),
