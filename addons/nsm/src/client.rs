@@ -1,4 +1,4 @@
-//! Decides how one request of a client gets its vwire. A state machine without I/O; `clients` drives it.
+//! Decides how one request of a client gets its vwire. A state machine without I/O; `driver` drives it.
 //!
 //! ```text
 //! Authorizing ─ known end ─────────────────────────────▶ Calling ─▶ Configuring ─▶ Done
@@ -8,6 +8,8 @@
 //!
 //! After a failed refresh, the request continues as if it had no end. After a failed candidate, it opens an end for the
 //! next one, or pauses and reads the directory again. An event that the state does not expect is ignored.
+
+mod driver;
 
 use std::collections::VecDeque;
 use std::mem;
@@ -22,6 +24,7 @@ use nsm_protocol::connectioncontext::ConnectionContext;
 use ring::digest::{SHA256, digest};
 use tonic::{Code, Result, Status};
 
+pub(crate) use self::driver::Clients;
 use crate::annotation::{Annotation, describe_end};
 use crate::directory::{Directory, MESH, Offer, payload};
 use crate::end::new_vwire;
@@ -33,13 +36,13 @@ use crate::{device, plan};
 
 pub(crate) struct Client<'a> {
     request: &'a Request,
-    facts: Facts<'a>,
+    environment: Environment<'a>,
     state: State,
     outputs: VecDeque<Output>,
 }
 
 /// The circumstances of a request.
-pub(crate) struct Facts<'a> {
+pub(crate) struct Environment<'a> {
     /// The name of this manager's network.
     pub(crate) network: &'a str,
     /// The prefixes in which no client of this machine accepts addresses or routes.
@@ -57,7 +60,8 @@ pub(crate) struct Draft {
     pub(crate) state: EndState,
 }
 
-/// Work for the driver, which finishes each before it polls for the next. "The end" is the known or the last opened one.
+/// Work for the driver, which completes each output before it polls again. Outputs apply to the end opened last, or else
+/// to the existing end.
 pub(crate) enum Output {
     /// Close the known end, because this request replaces it.
     CloseKnown,
@@ -107,11 +111,11 @@ enum Purpose {
 
 impl<'a> Client<'a> {
     /// `known` is the end that the client's user already has with the request's ID.
-    pub(crate) fn new(request: &'a Request, mut known: Option<Draft>, facts: Facts<'a>) -> Self {
+    pub(crate) fn new(request: &'a Request, mut known: Option<Draft>, environment: Environment<'a>) -> Self {
         let wanted = &request.connection;
         let is_foreign =
-            wanted.network_service.split_once('@').is_some_and(|(_, name)| name != facts.network);
-        let mut client = Self { request, facts, state: State::Done, outputs: VecDeque::new() };
+            wanted.network_service.split_once('@').is_some_and(|(_, name)| name != environment.network);
+        let mut client = Self { request, environment, state: State::Done, outputs: VecDeque::new() };
         if let Err(error) = device::check_size(wanted) {
             client.finish(Outcome::Refused(error));
             return client;
@@ -119,6 +123,8 @@ impl<'a> Client<'a> {
         let is_replaced = |known: &mut Draft| {
             wanted.state() == connection::State::ReselectRequested
                 || known.state.connection.network_service != wanted.network_service
+                || (known.vwire.role() == WireRole::Guest
+                    && known.vwire.service != request.guest_name(&known.vwire.id))
         };
         if known.take_if(is_replaced).is_some() {
             client.outputs.push_back(Output::CloseKnown);
@@ -229,7 +235,7 @@ impl<'a> Client<'a> {
     }
 
     fn start_new_end(&mut self) {
-        if let Some(error) = self.facts.namespace_error.take() {
+        if let Some(error) = self.environment.namespace_error.take() {
             return self.finish(Outcome::Refused(error));
         }
         if self.request.service() != MESH {
@@ -258,7 +264,7 @@ impl<'a> Client<'a> {
     }
 
     fn call(&mut self, purpose: Purpose, draft: Draft, node: String) {
-        let excluded = self.request.excluded_prefixes(self.facts.excluded);
+        let excluded = self.request.excluded_prefixes(self.environment.excluded);
         let open = Open {
             number: draft.vwire.number,
             uid: self.request.owner.uid,
@@ -278,7 +284,8 @@ impl<'a> Client<'a> {
         // That client repeats our answer in its next request, so the endpoint must not be able to edit the exclusions.
         context.ip_context.get_or_insert_default().excluded_prefixes = self.request.excluded_prefixes(&[]);
         let is_guest = vwire.role() == WireRole::Guest;
-        let excluded = if is_guest { vec![] } else { self.request.excluded_prefixes(self.facts.excluded) };
+        let excluded =
+            if is_guest { vec![] } else { self.request.excluded_prefixes(self.environment.excluded) };
         let plan = plan::client(context, &excluded);
         self.enter(State::Configuring(purpose), Output::Configure(state.into(), plan.into()));
     }
@@ -312,7 +319,7 @@ impl<'a> Client<'a> {
 
     /// The number of a vwire has 31 bits.
     fn next_id_and_number(&mut self) -> (String, u32) {
-        let seed = &mut self.facts.seed;
+        let seed = &mut self.environment.seed;
         let next = digest(&SHA256, seed);
         seed.copy_from_slice(next.as_ref());
         let [id @ .., a, b, c, d] = *seed;

@@ -138,13 +138,15 @@ impl Devices {
 
     async fn create(&self, end: &End, plan: &Plan, namespace: &Namespace) -> Result<OwnedFd> {
         let namespace = namespace.as_ref().map_err(Clone::clone)?.as_fd();
-        if crate::plan::would_capture_node(plan)
-            && inode::url(namespace)? == inode::url(std::fs::File::open("/proc/self/ns/net")?)?
-        {
+        let is_with_node = inode::url(namespace)? == inode::url(std::fs::File::open("/proc/self/ns/net")?)?;
+        if is_with_node && crate::plan::would_capture_node(plan) {
             return Err(Status::failed_precondition(
                 "the service's routes would cut off this node: use --netns or --container, or `hopmesh exit use`",
             ));
         }
+        // An advertised default route would capture the node's packets too.
+        let ignores_advertisements = plan.ignores_advertisements || (is_with_node && plan.is_bare());
+        let plan = &Plan { ignores_advertisements, ..plan.clone() };
         if !end.state.borrow().device.is_empty() {
             // The new device needs the name of the old one.
             self.close(end).await?;
@@ -189,7 +191,10 @@ fn complete_plan(end: &End, state: &mut EndState, plan: Plan) -> Plan {
     if parameters.contains_key("unaddressed") {
         plan =
             Plan { addresses: vec![], routes: vec![], rules: vec![], neighbours: vec![], mac: None, ..plan };
+        plan.ignores_advertisements = true;
     }
+    // Without a needless flag, the digest is that of earlier versions, so an upgrade keeps the device.
+    plan.ignores_advertisements &= plan.is_bare();
     let description = serde_json::json!([parameters.get(inode::PARAMETER), plan]).to_string();
     state.device = digest(&SHA256, description.as_bytes()).as_ref().into();
     plan

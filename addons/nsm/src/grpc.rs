@@ -26,7 +26,7 @@ use tokio::time::sleep;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Result, Status};
 
-use crate::clients::Clients;
+use crate::client::Clients;
 use crate::directory::{ENDPOINTS, SERVICES};
 use crate::end::Owner;
 use crate::limits::{CALL_MAX, CALLS_MAX, REFUSAL_DELAY, USER_CALLS_MAX};
@@ -174,7 +174,12 @@ impl MonitorConnection for Api {
         let caller = Peer::of(&request)?;
         let owner = Owner::of(&request)?;
         let sees_all = owner.is_operator && caller.certificate.is_none() && owner == (&caller).into();
-        let scope = Scope { selector: request.into_inner(), uid: (!sees_all).then_some(owner.uid) };
+        let selector = request.into_inner();
+        let scope = if sees_all {
+            Scope::of_operator(selector, owner.uid)
+        } else {
+            Scope::of_user(selector, owner.uid)
+        };
         self.stream(caller, |handlers, sink| async move {
             let table = &handlers.clients.table;
             let ends = table.with_id(scope.id());

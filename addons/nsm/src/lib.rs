@@ -4,14 +4,14 @@
 //!
 //! ```text
 //! grpc                  the NSM socket: identifies the caller and checks its path
-//! clients               Request and Close: drives the state machine in `client`, which sets up the client's end
+//! client::driver        Request and Close: drives the state machine in `client`, which sets up the client's end
 //! gateway               SERVICE@NETWORK
 //! lease                 renews ends in the node and at other managers, and closes expired ones
 //! link                  carries calls to the manager of the endpoint
 //! endpoint              sets up the endpoint's end
 //! registry    server    Register, Unregister and Find, and this node's records; the program behind an endpoint
 //! table                 all ends of this machine; its `Output` is the only path upwards
-//! monitor               events for local programs and for the managers of clients
+//! monitor     lock      events for local programs and for the managers of clients; one change of an end at a time
 //! device      policy    the end in the node and its device; the access policy
 //! ```
 //!
@@ -21,7 +21,6 @@
 
 mod annotation;
 mod client;
-mod clients;
 mod device;
 mod directory;
 mod end;
@@ -33,6 +32,7 @@ mod grpc;
 mod lease;
 mod limits;
 mod link;
+mod lock;
 mod manager;
 mod message;
 mod monitor;

@@ -14,7 +14,7 @@ use tokio::task::spawn_local;
 use tokio::time::Instant;
 
 use crate::PROGRAM;
-use crate::clients::Clients;
+use crate::client::Clients;
 use crate::device::Devices;
 use crate::directory::Directory;
 use crate::end::{End, GATEWAY};

@@ -1,6 +1,6 @@
 //! Reports the changes of ends to local programs and to the managers of clients.
 //!
-//! A caller of MonitorConnections sees the ends of its own user, and an operator without TLS sees all.
+//! A caller of MonitorConnections sees the ends of its own user, and an operator without TLS sees all unless it selects an ID.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -34,12 +34,24 @@ struct Monitor {
 
 /// The ends that a caller wants to see, and may see.
 pub(crate) struct Scope {
-    pub(crate) selector: MonitorScopeSelector,
+    selector: MonitorScopeSelector,
     /// `None` for all users.
-    pub(crate) uid: Option<u32>,
+    uid: Option<u32>,
 }
 
 impl Scope {
+    /// The selected ends of one user.
+    pub(crate) fn of_user(selector: MonitorScopeSelector, uid: u32) -> Self {
+        Self { selector, uid: Some(uid) }
+    }
+
+    /// The selected ends of all users, unless the selector has an ID. Any user can choose the same ID, and a client
+    /// would mistake the events of that user's vwire for its own.
+    pub(crate) fn of_operator(selector: MonitorScopeSelector, uid: u32) -> Self {
+        let scope = Self::of_user(selector, uid);
+        if scope.id().is_empty() { Self { uid: None, ..scope } } else { scope }
+    }
+
     /// The last ID in the selector. Empty if it has none.
     pub(crate) fn id(&self) -> &str {
         let mut ids = self.selector.path_segments.iter().map(|segment| segment.id.as_str());
@@ -188,6 +200,8 @@ mod tests {
     use nsm_protocol::connection::Path;
 
     use super::*;
+    use crate::end::Owner;
+    use crate::message::EndState;
 
     #[test]
     fn a_selector_matches_only_consecutive_segments() {
@@ -203,5 +217,22 @@ mod tests {
         };
         assert!(selected(&[]) && selected(&["b", "c"]) && selected(&["a", "", "c"]));
         assert!(!selected(&["a", "c"]) && !selected(&["c", ""]));
+    }
+
+    #[test]
+    fn an_id_selects_only_the_operators_own_end() {
+        let segments = |id: &str| vec![PathSegment { id: id.into(), ..Default::default() }];
+        let end = |uid| {
+            let path = Some(Path { index: 0, path_segments: segments("same") });
+            let connection = Connection { path, ..Default::default() };
+            let state =
+                EndState { connection, owner: Owner { uid, ..Owner::default() }, ..EndState::default() };
+            End::new(Default::default(), state, sdk::Quota::new(1).acquire(uid).unwrap())
+        };
+        for (id, expected) in [("same", [true, false]), ("", [true, true])] {
+            let selector = MonitorScopeSelector { path_segments: segments(id), network_services: vec![] };
+            let scope = Scope::of_operator(selector, 0);
+            assert_eq!([0, 1000].map(|uid| scope.contains(&end(uid))), expected, "{id:?}");
+        }
     }
 }

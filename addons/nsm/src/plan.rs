@@ -57,6 +57,8 @@ pub(crate) fn client(context: &ConnectionContext, excluded: &[String]) -> Result
     }
     let mac = context.ethernet_context.as_ref().map(|ethernet| ethernet.src_mac.as_str());
     let mut plan = device(context, own, &peers, &ip.src_routes, mac)?;
+    // An advertisement could add addresses and routes in an excluded prefix.
+    plan.ignores_advertisements = !excluded.is_empty();
     // A shorter route stays whole: its parts would take precedence over other routes of the namespace.
     plan.routes.retain(|route| !excluded.iter().any(|prefix| prefix.contains(&route.prefix)));
     for policy in &ip.policies {
@@ -75,7 +77,9 @@ pub(crate) fn client(context: &ConnectionContext, excluded: &[String]) -> Result
 pub(crate) fn endpoint(context: &ConnectionContext) -> Result<Plan> {
     let ip = context.ip_context.clone().unwrap_or_default();
     let mac = context.ethernet_context.as_ref().map(|ethernet| ethernet.dst_mac.as_str());
-    device(context, addresses(&ip.dst_ip_addrs)?, &addresses(&ip.src_ip_addrs)?, &ip.dst_routes, mac)
+    let plan =
+        device(context, addresses(&ip.dst_ip_addrs)?, &addresses(&ip.src_ip_addrs)?, &ip.dst_routes, mac)?;
+    Ok(Plan { ignores_advertisements: true, ..plan })
 }
 
 /// Whether the device would capture the node's own packets if it were in the node's namespace. The kernel adds a route
@@ -212,8 +216,9 @@ mod tests {
 
     #[test]
     fn a_client_cannot_configure_the_endpoints_device() {
-        assert_eq!(endpoint(&for_endpoint(example(), None)).unwrap(), Plan { mtu: 1300, ..Plan::default() });
-        assert_eq!(endpoint(&for_endpoint(example(), Some(Default::default()))).unwrap(), Plan::default());
+        let empty = Plan { ignores_advertisements: true, ..Plan::default() };
+        assert_eq!(endpoint(&for_endpoint(example(), None)).unwrap(), Plan { mtu: 1300, ..empty.clone() });
+        assert_eq!(endpoint(&for_endpoint(example(), Some(Default::default()))).unwrap(), empty);
     }
 
     #[test]

@@ -118,7 +118,13 @@ impl Registry {
         let record = format!("{ENDPOINTS}{}", endpoint.name);
         let _writing = self.writing.lock().await;
         if self.record(&record).is_some_and(|known| known.uid != caller.uid) {
-            return Err(denied());
+            // The name of a permanent offer is public, and another user must not be able to occupy it.
+            let is_protected =
+                self.endpoint(&endpoint.name).is_some_and(|(server, _)| server.owner.is_operator);
+            if !caller.is_operator || is_protected {
+                return Err(denied());
+            }
+            self.withdraw(&record).await?;
         }
         self.authorize_write(caller, &record)?;
         let now = SystemTime::now();

@@ -1,10 +1,12 @@
 //! The manager's part of `hopmesh status`, `hopmesh doctor` and the node's metrics.
 
 use api::WireRole;
+use nsm_protocol::permanent::Permanent;
 use sdk::report::Kind::{Counter, Gauge};
 use sdk::report::{Report, count};
 
 use crate::directory::Directory;
+use crate::end::Key;
 use crate::grpc::Handlers;
 use crate::table::Table;
 
@@ -18,6 +20,22 @@ pub(crate) fn report(table: &Table, directory: &Directory, handlers: &Handlers) 
         let problem = "the helper that creates the devices of wires is not running: run `sudo systemctl start \
             hopmesh-wire-helper.socket`, or `sudo hopmesh-wire-helper` with the manager's --state-dir";
         report.problems.push(problem.to_owned());
+    }
+    for permanent in Permanent::all(&handlers.clients.gateway.options) {
+        let Permanent { id, service, interface, .. } = &permanent;
+        let (kind, is_up) = match interface {
+            Some(_) => ("wire", table.get(&Key::Client(id.clone(), 0)).is_some()),
+            None => {
+                ("offer", handlers.registry.endpoint(id).is_some_and(|(server, _)| server.owner.uid == 0))
+            }
+        };
+        if !is_up {
+            let unit = permanent.unit();
+            report.problems.push(format!(
+                "the permanent {kind} {id} of the service {service} is down: see `journalctl -u {unit}`, or run `sudo \
+                hopmesh wire close {id}`"
+            ));
+        }
     }
     report.add(Gauge, "client_ends", "Ends of wires that local clients hold.", ends.len() - endpoint_ends);
     report.add(Gauge, "endpoint_ends", "Ends of wires that local endpoints serve.", endpoint_ends);

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use api::{OpenWireRequest, WireRole};
 use nsm_protocol::connection::{Connection, ConnectionEventType, State};
 use sdk::Quota;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 use tonic::{Result, Status};
@@ -19,6 +19,7 @@ use crate::annotation::Annotation;
 use crate::device::Devices;
 use crate::end::{CloseReason, End, Key};
 use crate::limits::{CLOSE_TIMEOUT, RESTART_TIMEOUT, USER_VWIRES_MAX, VWIRES_MAX};
+use crate::lock::{Lock, Locks};
 use crate::message::EndState;
 use crate::monitor::{Monitors, Notices};
 
@@ -40,23 +41,10 @@ pub(crate) struct Table {
     outputs: mpsc::UnboundedSender<Output>,
     /// Each end under each of its keys.
     index: RefCell<BTreeMap<Key, Rc<End>>>,
-    /// Dropping a sender wakes the tasks that wait for its key.
-    locks: RefCell<BTreeMap<Key, watch::Sender<()>>>,
+    locks: Locks,
     users: Quota<u32>,
     operators: Quota<u32>,
     nodes: Quota<String>,
-}
-
-/// The exclusive right to change the end with one key.
-pub(crate) struct Lock<'a> {
-    table: &'a Table,
-    key: Key,
-}
-
-impl Drop for Lock<'_> {
-    fn drop(&mut self) {
-        self.table.locks.borrow_mut().remove(&self.key);
-    }
 }
 
 impl Table {
@@ -68,7 +56,7 @@ impl Table {
             opened: Cell::new(0),
             outputs,
             index: RefCell::default(),
-            locks: RefCell::default(),
+            locks: Locks::default(),
             users: Quota::new(USER_VWIRES_MAX),
             operators: Quota::new(VWIRES_MAX),
             nodes: Quota::new(VWIRES_MAX),
@@ -104,12 +92,7 @@ impl Table {
     }
 
     pub(crate) async fn lock(&self, key: &Key) -> Lock<'_> {
-        loop {
-            let Some(mut holder) = self.locks.borrow().get(key).map(watch::Sender::subscribe) else { break };
-            let _released = holder.changed().await;
-        }
-        self.locks.borrow_mut().insert(key.clone(), watch::Sender::new(()));
-        Lock { table: self, key: key.clone() }
+        self.locks.lock(key).await
     }
 
     /// Creates an end that counts against its quota, but is not in the table yet.
@@ -145,9 +128,7 @@ impl Table {
                 sleep(RESTART_TIMEOUT).await;
             }
             spawn_local(async move {
-                let _lock = table.lock(&watched.key).await;
-                // The request of a restarted program may have held the lock.
-                if watched.owner() == owner {
+                if let Some(_lock) = table.locks.lock_if_owned(&watched, owner).await {
                     table.close_locked(&watched, CloseReason::OwnerExited).await;
                 }
             });

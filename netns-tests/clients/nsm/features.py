@@ -60,7 +60,7 @@ class Endpoint:
         listener, path = sdk.Socket(), f"{side.directory}/{name}.endpoint"
         listener.bind(path)
         await grpclib.server.Server([self]).start(sock=listener, ssl=side.identity.tls(ssl.PROTOCOL_TLS_SERVER))
-        fields |= {"network_service_names": ["db"], "network_service_labels": {"db": {"labels": labels}}}
+        fields = {"network_service_names": ["db"], "network_service_labels": {"db": {"labels": labels}}} | fields
         await side.call(f"{ENDPOINTS}/Register", name=name, url=side.channel.server.send_file(path), **fields)
         return self
 
@@ -243,6 +243,13 @@ async def users(a, office):
     with refused("no sufficient privileges"):
         await Endpoint().start(nobody, "mine")
     await nobody.call(f"{SERVICES}/Register", name="granted")
+    for user in [nobody, a]:
+        await Endpoint().start(user, "taken", network_service_names=["granted"])
+        os.unlink("taken.endpoint")
+    found = await a.call(f"{ENDPOINTS}/Find", network_service_endpoint={"name": "taken"}, watch=True)
+    assert found.network_service_endpoint.path_ids == ["a/uid/0"], "an operator displaces another user"
+    with refused("no sufficient privileges"):
+        await Endpoint().start(nobody, "taken", network_service_names=["granted"])
     with refused("too many services"):
         for number in range(40):
             await nobody.call(f"{SERVICES}/Register", name=f"service{number}-u{NOBODY}")

@@ -10,6 +10,10 @@ use serde_json::Value;
 const PAGE: &str = include_str!("../../../addons/nsm/README.md");
 /// Sends back everything that it receives from the endpoint.
 const ECHO: &str = "systemd-run --collect --unit echo -p NetworkNamespacePath=/run/netns/app bash -c 'exec cat <>/dev/tcp/172.20.0.1/7 >&0'";
+/// Sends SIGHUP to a command that waits for its agent, and checks that its socket is gone.
+const HANG_UP: &str = "waits() { find /run/hopmesh-wire -name '*.report' | grep -q .; }
+    hopmesh wire connect missing --netns app --permanent &
+    until waits || ! kill -0 $!; do :; done; kill -HUP $!; wait; ! waits";
 /// A label with the characters that have a meaning in a unit.
 const LABEL: &str = r#"%H $HOME " ; \"#;
 
@@ -76,11 +80,17 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     );
 
     make_permanent(&ada);
+    keep_permanent(&ada);
     reboot_and_close(&mut ada);
 
     // These agents run outside any unit. The exit's agent has an interface and rules on the host, and enables
     // forwarding there.
     ada.shell("mount -o remount,bind,rw /proc/sys");
+    for command in ["offer out --exit", "connect db"] {
+        ada.shell(&format!("hopmesh wire {command} --permanent"));
+    }
+    assert_eq!(states(&ada), ["up"; 3]);
+    ada.shell("bash -c 'exec <>/dev/tcp/172.20.0.1/7' && hopmesh wire close out && hopmesh wire close db");
     for command in ["offer internet --exit", "connect db --netns app --interface db"] {
         wait_until(command, DEADLINE, || {
             ada.run(&["sh", "-c", &format!("hopmesh wire {command}")]).code.filter(|code| *code == 0)
@@ -98,7 +108,7 @@ fn device(ada: &Booted) -> String {
     ada.run(&["ip", "netns", "exec", "app", "ip", "-oneline", "address", "show", "db"]).stdout
 }
 
-/// Empty while the manager does not run.
+/// Has only the permanent wires and offers while the manager does not run.
 fn list(ada: &Booted) -> Value {
     ada.run(&["hopmesh", "wire", "list", "--json"]).stdout.parse().unwrap_or_default()
 }
@@ -117,9 +127,12 @@ fn refusal(ada: &Booted, line: &str) -> String {
 /// Adds a permanent wire and a permanent offer.
 fn make_permanent(ada: &Booted) {
     let connect = "hopmesh wire connect db --netns app --interface db --permanent";
-    let output = wait_until(connect, DEADLINE, || {
-        Some(ada.run(&["sh", "-c", connect]).stdout).filter(|output| !output.is_empty())
+    wait_until("the wire is up", DEADLINE, || {
+        ada.run(&["sh", "-c", connect.trim_end_matches("--permanent")]).code.filter(|code| *code == 0)
     });
+    let before = device(ada);
+    let output = ada.shell(connect);
+    assert_eq!(device(ada), before, "the running wire becomes permanent");
     assert!(output.contains("Connected to db") && output.contains("after a reboot"), "{output}");
     ada.shell(&format!(
         "ip netns add site && hopmesh wire offer web --netns site --label 'k={LABEL}' --permanent"
@@ -138,9 +151,9 @@ fn make_permanent(ada: &Booted) {
         let error = refusal(ada, line);
         assert!(error.contains(reason), "{line}: {error}");
     }
+    ada.shell(HANG_UP);
     assert_eq!(states(ada), ["up", "up"]);
 
-    let before = device(ada);
     let unit = format!("hopmesh-wire@home-{id}");
     ada.shell(&format!("systemctl kill --signal KILL {unit}"));
     wait_until("the agent is ready again", DEADLINE, || {
@@ -151,10 +164,30 @@ fn make_permanent(ada: &Booted) {
     ada.shell("systemctl disable hopmesh-nsm@home");
 }
 
+/// Checks that a member of the group closes only its own wire, and that an upgrade restarts the agents.
+fn keep_permanent(ada: &Booted) {
+    let member = "setpriv --reuid 65534 --regid hopmesh --clear-groups env XDG_RUNTIME_DIR=/dev/shm/member hopmesh wire";
+    ada.shell(&format!("{member} connect db --netns site && {member} close db && rm -r /dev/shm/member"));
+    assert_eq!(states(ada), ["up", "up"]);
+    assert_eq!(list(ada)["wires"].as_array().map(Vec::len), Some(1));
+
+    let agents = || ada.shell("systemctl show --property InvocationID --value 'hopmesh-wire@*'");
+    let before = agents();
+    ada.shell("dpkg --install /root/hopmesh-nsm.deb");
+    wait_until("both are up again", 2 * DEADLINE, || (states(ada) == ["up", "up"]).then_some(()));
+    assert!(before.split_whitespace().all(|id| !agents().contains(id)), "{before}");
+}
+
 /// Checks that both return after a reboot, and closes the wire. The offer remains for the purge.
 fn reboot_and_close(ada: &mut Booted) {
     let addresses = list(ada)["wires"][0]["addresses"].clone();
     ada.reboot();
+    wait_until("the offer waits for its namespace", 2 * DEADLINE, || {
+        (states(ada) == ["up", "down"]).then_some(())
+    });
+    let status = ada.run(&["hopmesh", "status"]).stdout;
+    assert!(status.contains("permanent offer web-") && !status.contains("permanent wire"), "{status}");
+    ada.shell("ip netns add site");
     wait_until("both have returned", 2 * DEADLINE, || (states(ada) == ["up", "up"]).then_some(()));
     assert_eq!(list(ada)["wires"][0]["addresses"], addresses);
     ada.shell("ip netns exec app bash -c 'exec <>/dev/tcp/172.20.0.1/7'");
@@ -166,4 +199,8 @@ fn reboot_and_close(ada: &mut Booted) {
         ada.shell("find /etc/systemd /var/lib/hopmesh-wire -name 'hopmesh-wire@*' -o -name '*.addresses'");
     assert_eq!(files.lines().count(), 2, "only the offer's unit and its link remain: {files}");
     wait_until("the closed wire has ended", DEADLINE, || device(ada).is_empty().then_some(()));
+    ada.shell("systemctl stop 'hopmesh-wire@*' hopmesh-nsm@home");
+    assert_eq!(states(ada), ["down"], "the list needs no manager");
+    ada.shell("systemctl start --all 'hopmesh-wire@*'");
+    wait_until("the offer is up again", DEADLINE, || (states(ada) == ["up"]).then_some(()));
 }

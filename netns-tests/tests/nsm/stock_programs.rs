@@ -207,8 +207,10 @@ fn stock_programs_recover_from_the_death_of_each_process_and_nothing_remains() {
             await_wires(&format!("the restart of the {name}'s daemon"), &sides[0], &sides[1], 1);
         }
 
-        client.stop(Signal::TERM);
-        await_wires("the client's end", &sides[0], &sides[1], 0);
+        // The manager first waits for a restart of the client.
+        client.stop(Signal::KILL);
+        let is_gone = || sides.iter().all(|side| side.interfaces().is_empty()).then_some(());
+        wait_until("the killed client's wire has ended", 3 * DEADLINE, is_gone);
         endpoint.await_log("released", endpoint.count("allocated"));
         let is_idle = || (sides.each_ref().map(Side::descriptors) == idle).then_some(());
         wait_until("no device or namespace is held", DEADLINE, is_idle);

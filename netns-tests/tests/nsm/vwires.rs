@@ -202,6 +202,25 @@ fn a_wire_outlives_the_managers_and_heals_with_its_address() {
 }
 
 #[test]
+fn a_permanent_wire_waits_until_its_previous_address_is_free() {
+    let a = Lab::new().machine("a");
+    a.up();
+    let _manager = Nsm::start(&a);
+    let [server, old, new] = ["s", "old", "new"].map(|name| a.container(name));
+    let _db = offer(&a, &server, "db --addresses 10.9.0.0/24");
+    // This wire holds the address, as the one from before a power failure would.
+    let before = connect(&a, &old, "db");
+    fs::create_dir_all(a.state_dir().join("wire")).unwrap();
+    fs::write(a.state_dir().join("wire/1f.addresses"), "10.9.0.2/32").unwrap();
+    let line = format!("wire connect db --netns {}", new.namespace());
+    let agent = a.launch(&["env", "HOPMESH_WIRE_PERMANENT=1f"], &words(&line), None);
+    until("the agent has an answer", || agent.stderr().contains("retrying") || !agent.stdout().is_empty());
+    wire(&a, &format!("close {}", before.text("id")));
+    until("the agent is ready", || agent.stdout().ends_with('\n'));
+    assert!(agent.stdout().contains("10.9.0.2/32"), "{}", agent.stdout());
+}
+
+#[test]
 fn wires_with_the_addresses_of_the_mesh_stay_apart() {
     let (a, up, b, _) = Lab::new().pair();
     let _managers = [&a, &b].map(Nsm::start);
@@ -253,6 +272,12 @@ fn a_bridge_puts_a_client_on_the_lan() {
     client.ip("address add 192.168.7.200/24 dev lan");
     client.must_ping(printer.underlay()[0]);
     hashed_transfer(&printer, &client, ip("192.168.7.200"), 1 << 20);
+
+    let _excluding = connect(&b, &client, "lan --interface excluding --exclude fd00::/8");
+    let _in_host = connect(&b, &b, "lan --interface host");
+    let accepts_advertisements = [(&client, "lan"), (&client, "excluding"), (&b, "host")]
+        .map(|(inside, name)| inside.run(&["sysctl", "-n", &format!("net.ipv6.conf.{name}.accept_ra")]).ok());
+    assert_eq!(accepts_advertisements, ["1\n", "0\n", "0\n"]);
 }
 
 #[test]

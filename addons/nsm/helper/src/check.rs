@@ -14,7 +14,7 @@ use socket2::{Domain, Socket, Type};
 use crate::Plan;
 use crate::limits::{NAME_MAX, RULES_MAX};
 
-/// The kernel refuses the first two names. With the others, the path of a device's sysctl leads to that of all devices.
+/// The kernel refuses `.` and `..`. In `/proc/sys/net/ipv6/conf`, `all` and `default` hold the settings of all devices.
 const RESERVED_NAMES: [&str; 4] = [".", "..", "all", "default"];
 
 /// Opens the namespace behind a descriptor, which may be an `O_PATH` one. Opening any other file as root could have
@@ -79,7 +79,7 @@ pub(crate) fn plan(plan: &Plan) -> Result<()> {
 /// Whether the other end may configure a device with IPv6 router advertisements. Only a client on a LAN needs them.
 /// Elsewhere they would add addresses and routes that the plan has left out, even at an endpoint.
 pub(crate) fn accepts_advertisements(plan: &Plan) -> bool {
-    plan.is_ethernet && plan.addresses.is_empty() && plan.bridge.is_none()
+    plan.is_bare() && !plan.ignores_advertisements
 }
 
 #[cfg(test)]
@@ -146,6 +146,7 @@ mod tests {
         assert!(accepts_advertisements(&named("w")));
         for other in [
             Plan { is_ethernet: false, ..named("w") },
+            Plan { ignores_advertisements: true, ..named("w") },
             Plan { addresses: vec!["10.0.0.1/32".parse().unwrap()], ..named("w") },
             Plan { bridge: Some("br0".into()), ..named("w") },
         ] {

@@ -46,7 +46,6 @@ struct Cleanup {
 }
 
 /// A device and its configuration. The helper also brings up `lo`, and allows ping without root if no group may use it.
-/// The device ignores IPv6 router advertisements, unless it is a TAP device without addresses and bridge.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
@@ -71,6 +70,17 @@ pub struct Plan {
     pub neighbours: Vec<(IpAddr, [u8; 6])>,
     /// At most 64 routing rules.
     pub rules: Vec<Rule>,
+    /// Ignore IPv6 router advertisements even if the device [is bare](Self::is_bare). All other devices ignore them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ignores_advertisements: bool,
+}
+
+impl Plan {
+    /// Whether this is a TAP device without addresses and bridge, such as that of a client on a LAN.
+    #[must_use]
+    pub fn is_bare(&self) -> bool {
+        self.is_ethernet && self.addresses.is_empty() && self.bridge.is_none()
+    }
 }
 
 /// A route through the device.

@@ -58,8 +58,8 @@ impl World {
         let excluded = self.excluded.clone();
         let namespace_error = self.namespace_error.clone();
         let seed = [self.calls.len() as u8; 32];
-        let facts = Facts { network: "home", excluded: &excluded, namespace_error, seed };
-        let mut client = Client::new(request, self.end.clone(), facts);
+        let environment = Environment { network: "home", excluded: &excluded, namespace_error, seed };
+        let mut client = Client::new(request, self.end.clone(), environment);
         let mut steps = vec![];
         while !["granted", "foreign", "refused"].map(String::from).iter().any(|last| steps.contains(last)) {
             steps.push(self.step(&mut client));
@@ -320,10 +320,21 @@ fn a_guest_needs_no_endpoint_and_a_user_cannot_choose_its_whole_name() {
 }
 
 #[test]
+fn a_guest_with_another_name_replaces_the_end() {
+    let mut world = World::new(&[]);
+    let mut request = request(MESH);
+    world.run(&request);
+    assert_eq!(world.run(&request), "authorize, configure, granted");
+    request.connection.labels.insert("name".into(), "web".into());
+    assert_eq!(world.run(&request), "close, authorize, open, configure, granted");
+    assert_eq!(world.end.unwrap().vwire.service, "web-u1000");
+}
+
+#[test]
 fn unexpected_events_do_not_skip_the_authorization() {
     let request = request("db");
-    let facts = Facts { network: "home", excluded: &[], namespace_error: None, seed: [0; 32] };
-    let mut client = Client::new(&request, None, facts);
+    let environment = Environment { network: "home", excluded: &[], namespace_error: None, seed: [0; 32] };
+    let mut client = Client::new(&request, None, environment);
     let mut world = World::new(&["a"]);
     client.handle_directory(&world.directory, &mut world.turns, |_| false, world.now);
     client.handle_opened(Ok(Wire::default()), world.now);

@@ -38,7 +38,7 @@ pub(crate) struct Lifetime {
 impl Lifetime {
     /// Whether this process must create a unit, which then repeats the command as the agent.
     pub(crate) fn needs_unit(&self) -> bool {
-        self.permanent && permanent::own_id().is_none()
+        self.permanent && permanent::id_from_unit().is_none()
     }
 }
 
@@ -48,7 +48,7 @@ pub(crate) async fn run(
     lifetime: &Lifetime,
     agent: impl Future<Output = Result<()>>,
 ) -> Result<()> {
-    if let Some(id) = permanent::own_id() {
+    if let Some(id) = permanent::id_from_unit() {
         let Err(error) = agent.await else { return Ok(()) };
         return permanent::send_report(options, &id, &Err(crate::error_text(&error))).and(Err(error));
     }
@@ -122,10 +122,10 @@ impl Agent {
         paths.filter(|path| path.extension() == Some("agent".as_ref())).filter_map(read).collect()
     }
 
-    /// Ends the agent, and waits until it has cleaned up.
-    pub(crate) async fn stop(&self, options: &Options) -> Result<()> {
+    /// Sends a signal to the agent, and waits until it has ended.
+    pub(crate) async fn stop(&self, options: &Options, signal: Signal) -> Result<()> {
         let Ok(file) = File::open(self.path(options)?) else { return Ok(()) };
-        rustix::process::kill_process(Pid::from_raw(self.pid).context("no process ID")?, Signal::TERM)?;
+        rustix::process::kill_process(Pid::from_raw(self.pid).context("no process ID")?, signal)?;
         let ended = async {
             while file.try_lock_shared().is_err() {
                 tokio::time::sleep(SHORT_POLL).await;
@@ -149,7 +149,7 @@ pub(crate) fn ready(options: &Options, text: &str, mut json: Value) -> Result<()
     let output = if options.json { json.to_string() } else { text.into() };
     Notifier::from_environment().ready(text);
     tracing::info!("the agent is ready");
-    if let Some(id) = permanent::own_id() {
+    if let Some(id) = permanent::id_from_unit() {
         permanent::send_report(options, &id, &Ok(output.clone()))?;
     }
     if std::env::var_os(DETACHED).is_none() {

@@ -9,7 +9,7 @@ use sdk::Options;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::limits::{CLOSE_TIMEOUT, REFRESH, RETRY};
+use crate::limits::{ADDRESS_ATTEMPTS, CLOSE_TIMEOUT, REFRESH, RESTART_PAUSE, RETRY};
 use crate::manager::{self, Map};
 use crate::namespace::Namespace;
 
@@ -33,6 +33,25 @@ impl Client {
     pub(crate) fn new(options: &Options, namespace: &Namespace, wanted: Connection, parameters: Map) -> Self {
         let granted = watch::Sender::new(wanted.clone());
         Self { options: options.clone(), namespace: namespace.clone(), parameters, wanted, granted }
+    }
+
+    /// Opens the wire. If it asks for its previous addresses, it accepts others only after the endpoint's lease.
+    pub(crate) async fn open(&self) -> Result<()> {
+        let previous = manager::ip_context(&self.wanted).src_ip_addrs;
+        // The addresses of a guest come from this node, which has no lease to wait for.
+        let is_guest = self.wanted.network_service.split('@').next() == Some("mesh");
+        let attempts = if previous.is_empty() || is_guest { 1 } else { ADDRESS_ATTEMPTS };
+        for _ in 1..attempts {
+            self.request(State::Up).await?;
+            if manager::ip_context(&self.granted.borrow()).src_ip_addrs == previous {
+                return Ok(());
+            }
+            tracing::info!("the previous addresses are not free yet, retrying");
+            self.close().await;
+            self.granted.send_replace(self.wanted.clone());
+            sleep(RESTART_PAUSE).await;
+        }
+        self.request(State::Up).await
     }
 
     /// Opens or refreshes the wire. The request names no endpoint, so the manager chooses again if the wire is gone.

@@ -8,15 +8,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use ipnet::IpNet;
-use nsm_protocol::connection::{Connection, State};
+use nsm_protocol::connection::Connection;
+use nsm_protocol::permanent::Permanent;
 use sdk::Options;
 
 use crate::agent::{self, Agent, Entry, Lifetime};
 use crate::client::Client;
 use crate::list::Vwire;
 use crate::manager::{self, Grant};
-use crate::namespace::{Namespace, Target, Undo};
-use crate::permanent;
+use crate::namespace::{Namespace, Target};
+use crate::{original, permanent};
 
 #[derive(clap::Args)]
 pub(crate) struct Connect {
@@ -44,7 +45,12 @@ impl Connect {
     pub(crate) async fn make_permanent(&self, options: &Options) -> Result<()> {
         let is_absolute = self.resolv_conf.as_deref().is_none_or(Path::is_absolute);
         ensure!(is_absolute, "with --permanent, give --resolv-conf an absolute path");
-        permanent::create(options, self.agent(crate::new_id()), &self.target).await
+        // With the ID of the same command's running agent, the unit continues that wire.
+        let id = self.derive_id(options, &self.target.find()?, 0);
+        let is_running =
+            Agent::all(options).iter().any(|agent| agent.id == id && agent.service == self.service);
+        let id = if is_running { id } else { crate::new_id() };
+        permanent::create(options, self.agent(id), &self.target).await
     }
 
     pub(crate) async fn run(&self, options: &Options) -> Result<()> {
@@ -58,8 +64,11 @@ impl Connect {
             [("name".into(), interface)].into(),
         );
         let result = sdk::serve(async {
-            client.request(State::Up).await.map_err(|error| Grant::Connect.explain(error, &self.service))?;
+            client.open().await.map_err(|error| Grant::Connect.explain(error, &self.service))?;
             let mut granted = client.granted.subscribe();
+            let backup =
+                permanent::id_from_unit().map(|id| permanent::backup_file(options, &id)).transpose()?;
+            let preserve = |path| original::preserve(path, backup.as_deref());
             let _undo = self.resolv_conf.as_deref().map(preserve).transpose()?;
             self.write_files(options, &granted.borrow())?;
             let vwire = Vwire::from(&*granted.borrow());
@@ -84,18 +93,22 @@ impl Connect {
     /// Chooses the ID of the wire, and registers this process with it.
     ///
     /// A repeated command chooses the ID of its killed predecessor, and so continues that wire. It skips the IDs of
-    /// running agents.
+    /// running agents and of permanent wires.
     fn enter(&self, options: &Options, namespace: &Namespace) -> Result<(String, Entry)> {
         let directory = File::open(agent::directory(options)?)?;
         directory.lock()?;
-        let running: BTreeSet<_> = Agent::all(options).into_iter().map(|agent| agent.id).collect();
-        let derived = (0..=running.len()).map(|number| self.derive_id(options, namespace, number));
-        let mut free = permanent::own_id().into_iter().chain(derived);
-        let id = free.find(|id| !running.contains(id)).unwrap_or_else(crate::new_id);
+        let id = permanent::id_from_unit().unwrap_or_else(|| {
+            let running = Agent::all(options).into_iter().map(|agent| agent.id);
+            let taken: BTreeSet<_> =
+                running.chain(Permanent::all(options).into_iter().map(|one| one.id)).collect();
+            let mut derived = (0..=taken.len()).map(|number| self.derive_id(options, namespace, number));
+            derived.find(|id| !taken.contains(id)).unwrap_or_else(crate::new_id)
+        });
         Ok((id.clone(), self.agent(id).enter(options)?))
     }
 
-    /// The name of an interface decides alone, so that a changed command replaces the wire that occupies the name.
+    /// With `--interface`, the ID does not depend on the service and the labels. A command that changes them then replaces
+    /// the killed agent's wire, whose interface still has that name.
     fn derive_id(&self, options: &Options, namespace: &Namespace, number: usize) -> String {
         let mut hasher = DefaultHasher::new();
         (&options.network, rustix::process::geteuid().as_raw(), namespace.inode, number).hash(&mut hasher);
@@ -151,23 +164,4 @@ impl Connect {
         }
         fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
     }
-}
-
-/// Ensures that the file is later restored, or removed if it does not exist yet. The file stays locked until
-/// then, because a second wire would restore the servers of the first.
-fn preserve(path: &Path) -> Result<(Undo, File)> {
-    let directory = path.parent().unwrap_or(path);
-    let had_directory = directory.exists();
-    let had_file = path.exists();
-    let file = fs::create_dir_all(directory)
-        .and_then(|()| File::options().read(true).append(true).create(true).open(path))
-        .with_context(|| format!("cannot write {}", path.display()))?;
-    ensure!(file.try_lock().is_ok(), "another wire uses {}: close it, or omit --resolv-conf", path.display());
-    let before = std::io::read_to_string(&file)?;
-    let mut undo = Undo::new(&[path.as_ref(), directory.as_ref(), before.as_ref()])?;
-    if !had_directory {
-        undo.push(r#"rmdir -- "$2""#)?;
-    }
-    undo.push(if had_file { r#"printf %s "$3" > "$1""# } else { r#"rm -- "$1""# })?;
-    Ok((undo, file))
 }

@@ -1,34 +1,32 @@
-//! `hopmesh wire list`, `watch` and `close`.
+//! `hopmesh wire list` and `watch`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use nsm_protocol::Dialled;
 use nsm_protocol::connection::{Connection, ConnectionEventType, State};
-use nsm_protocol::registry::NetworkService;
-use nsm_protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
+use nsm_protocol::permanent::Permanent;
 use rustix::process::geteuid;
 use sdk::{Options, Table, print_line, printable};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::agent::Agent;
 use crate::manager::{self, extra};
-use crate::permanent::{self, Permanent};
 
 /// One end of a wire, as the commands print it.
 #[derive(Default, Clone, PartialEq, Serialize)]
 pub(crate) struct Vwire {
-    id: String,
-    service: String,
+    pub(crate) id: String,
+    pub(crate) service: String,
     role: String,
     state: Status,
-    interface: String,
+    pub(crate) interface: String,
     addresses: Vec<String>,
     peer_addresses: Vec<String>,
     /// The machine at the other end.
     node: String,
-    endpoint: String,
+    pub(crate) endpoint: String,
     payload: String,
     mtu: u32,
     dns: Vec<String>,
@@ -96,6 +94,11 @@ impl Vwire {
         ))
     }
 
+    /// Whether this is the wire with this ID, or a local end of the endpoint with this name.
+    pub(crate) fn belongs_to(&self, id: &str) -> bool {
+        self.id == id || (self.role == "endpoint" && self.endpoint == id)
+    }
+
     fn row(&self) -> [String; 7] {
         let Self { id, service, role, state, interface, node, addresses, .. } = self;
         [id, service, role, state.name(), interface, node, &addresses.join(" ")].map(printable)
@@ -103,8 +106,11 @@ impl Vwire {
 }
 
 pub(crate) async fn list(options: &Options) -> Result<()> {
-    let manager = manager::dial(options).await?;
-    let mut vwires: Vec<_> = connections(&manager).await?.iter().map(Vwire::from).collect();
+    let manager = match manager::dial(options).await {
+        Ok(manager) => manager,
+        Err(error) => return list_without_manager(options).and(Err(error)),
+    };
+    let mut vwires: Vec<_> = connections(&manager, "").await?.iter().map(Vwire::from).collect();
     for Agent { id, service, interface, .. } in Agent::all(options) {
         if let Some(interface) = interface.filter(|_| vwires.iter().all(|vwire| vwire.id != id)) {
             vwires.push(Vwire { id, service, interface, role: "client".into(), ..Vwire::default() });
@@ -119,19 +125,29 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
             services.insert((service, endpoint.name.clone(), endpoint.path_ids.concat(), labels));
         }
     }
-    let is_up = |id: &String| {
-        vwires.iter().any(|vwire| vwire.id == *id && vwire.state == Status::Up)
-            || services.iter().any(|(_, endpoint, ..)| endpoint == id)
-    };
-    let permanent = permanent_rows(options, is_up);
+    let mut up = BTreeSet::new();
+    for Permanent { id, interface, .. } in Permanent::all(options) {
+        // Other users can choose the same ID or name. With an ID, the manager shows only the caller's own wire.
+        let is_up = if interface.is_none() {
+            let is_roots = |(_, endpoint, owner, _): &(_, String, String, _)| {
+                *endpoint == id && owner.ends_with("/uid/0")
+            };
+            // Another machine can use the name too, so root also looks for its agent.
+            let has_agent = !geteuid().is_root() || Agent::all(options).iter().any(|agent| agent.id == id);
+            has_agent && services.iter().any(is_roots)
+        } else if geteuid().is_root() {
+            connections(&manager, &id).await?.iter().any(|own| own.state() != State::Down)
+        } else {
+            vwires.iter().any(|vwire| vwire.id == id && vwire.state == Status::Up)
+        };
+        up.extend(is_up.then_some(id));
+    }
+    let permanent = permanent_rows(options, &up);
     if options.json {
-        let permanent = permanent.iter().map(
-            |[id, state, command, unit]| json!({ "id": id, "state": state, "command": command, "unit": unit }),
-        );
         let services = services.iter().map(
             |(name, endpoint, owner, labels)| json!({ "service": name, "endpoint": endpoint, "owner": owner, "labels": labels }),
         );
-        let all = json!({ "wires": vwires, "services": Vec::from_iter(services), "permanent": Vec::from_iter(permanent) });
+        let all = json!({ "wires": vwires, "services": Vec::from_iter(services), "permanent": permanent_json(&permanent) });
         return print_line(all.to_string());
     }
     let head = ["WIRE", "SERVICE", "ROLE", "STATE", "INTERFACE", "NODE", "ADDRESSES"];
@@ -139,8 +155,7 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
     print_table(options, wires, vwires.iter().map(Vwire::row).collect(), "This machine has no wires.")?;
     print_line("")?;
     if !permanent.is_empty() {
-        let table = Table::with_headings(["PERMANENT", "STATE", "COMMAND", "UNIT"]).wide_only(&["UNIT"]);
-        print_table(options, table, permanent, "")?;
+        print_permanent(options, permanent)?;
         print_line("")?;
     }
     let rows = services.iter().map(|(service, endpoint, owner, labels)| {
@@ -156,14 +171,33 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
     )
 }
 
+/// Only the permanent wires and offers are known without a manager.
+fn list_without_manager(options: &Options) -> Result<()> {
+    match permanent_rows(options, &BTreeSet::new()) {
+        rows if rows.is_empty() => Ok(()),
+        rows if options.json => print_line(json!({ "permanent": permanent_json(&rows) }).to_string()),
+        rows => print_permanent(options, rows),
+    }
+}
+
+fn print_permanent(options: &Options, rows: Vec<[String; 4]>) -> Result<()> {
+    let table = Table::with_headings(["PERMANENT", "STATE", "COMMAND", "UNIT"]).wide_only(&["UNIT"]);
+    print_table(options, table, rows, "")
+}
+
+fn permanent_json(rows: &[[String; 4]]) -> Value {
+    let object = |[id, state, command, unit]: &[String; 4]| json!({ "id": id, "state": state, "command": command, "unit": unit });
+    rows.iter().map(object).collect()
+}
+
 /// The manager hides root's wires from some users, so only root can know that one is down.
-fn permanent_rows(options: &Options, is_up: impl Fn(&String) -> bool) -> Vec<[String; 4]> {
+fn permanent_rows(options: &Options, up: &BTreeSet<String>) -> Vec<[String; 4]> {
     let row = |permanent: &Permanent| {
-        let state = if is_up(&permanent.id) { Status::Up } else { Status::Down };
+        let state = if up.contains(&permanent.id) { Status::Up } else { Status::Down };
         let row = [&permanent.id, state.name(), &permanent.command().join(" "), &permanent.unit()];
         (state == Status::Up || geteuid().is_root()).then(|| row.map(printable))
     };
-    permanent::all(options).iter().filter_map(row).collect()
+    Permanent::all(options).iter().filter_map(row).collect()
 }
 
 pub(crate) async fn watch(options: &Options) -> Result<()> {
@@ -185,66 +219,8 @@ pub(crate) async fn watch(options: &Options) -> Result<()> {
     bail!("hopmesh-nsm has stopped")
 }
 
-/// Ends our own agents even if the manager does not run. The manager closes the wires of other programs.
-pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
-    let is_named = |id: &str, service: &str, interface: Option<&str>| {
-        [Some(id), Some(service), interface].contains(&Some(name))
-    };
-    let mut agents = Agent::all(options);
-    agents.retain(|agent| is_named(&agent.id, &agent.service, agent.interface.as_deref()));
-    let mut permanent = permanent::all(options);
-    permanent.retain(|one| is_named(&one.id, &one.service, one.interface.as_deref()));
-    let manager = match manager::dial(options).await {
-        Err(error) if agents.is_empty() && permanent.is_empty() => return Err(error),
-        manager => manager.ok(),
-    };
-    let all = if let Some(manager) = &manager { connections(manager).await? } else { vec![] };
-    let mut vwires: Vec<_> =
-        all.into_iter().map(|connection| (Vwire::from(&connection), connection)).collect();
-    vwires.retain(|(vwire, _)| is_named(&vwire.id, &vwire.service, Some(&vwire.interface)));
-    // Root's permanent wires to a service do not keep other users from closing their own.
-    let is_meant = |id: &String| id == name || vwires.iter().any(|(vwire, _)| vwire.id == *id);
-    permanent.retain(|one| geteuid().is_root() || is_meant(&one.id));
-    let mut named: BTreeMap<_, _> = agents.iter().map(|agent| (&agent.id, &agent.service)).collect();
-    named.extend(vwires.iter().map(|(vwire, _)| (&vwire.id, &vwire.service)));
-    named.extend(permanent.iter().map(|one| (&one.id, &one.service)));
-    let service = name.to_owned();
-    let has_chain = crate::offer::chain_owner(options, name).await.is_ok_and(|owner| owner.is_some());
-    if has_chain && named.is_empty() {
-        named.insert(&service, &service);
-    }
-    let ids = printable(&named.keys().map(|id| id.as_str()).collect::<Vec<_>>().join(", "));
-    ensure!(
-        !named.is_empty(),
-        "this user has no wire or offer {name} on this machine: see `hopmesh wire list`"
-    );
-    ensure!(
-        named.len() == 1 || named.values().all(|service| *service == name),
-        "{name} is ambiguous: use one of the IDs {ids}"
-    );
-    permanent.iter().try_for_each(|one| one.remove(options))?;
-    for agent in &agents {
-        agent.stop(options).await?;
-    }
-    for (vwire, connection) in &vwires {
-        let had_agent = agents.iter().any(|agent| agent.id == vwire.id || agent.id == vwire.endpoint);
-        if !had_agent && let Some(manager) = &manager {
-            manager::close(manager, Connection { id: connection.id.clone(), ..Default::default() }).await?;
-        }
-    }
-    if let Some(manager) = manager.filter(|_| has_chain) {
-        let definition = NetworkService { name: name.into(), ..Default::default() };
-        manager::call(NetworkServiceRegistryClient::new(manager.channel).unregister(definition)).await?;
-    }
-    print_line(if options.json {
-        json!({ "closed": Vec::from_iter(named.keys()) }).to_string()
-    } else {
-        format!("Closed {ids}.")
-    })
-}
-
-async fn connections(manager: &Dialled) -> Result<Vec<Connection>> {
-    let event = manager::monitor(manager, "").await?.message().await?.context("hopmesh-nsm has stopped")?;
+pub(crate) async fn connections(manager: &Dialled, id: &str) -> Result<Vec<Connection>> {
+    let event = manager::monitor(manager, id).await?.message().await?.context("hopmesh-nsm has stopped")?;
     Ok(event.connections.into_values().collect())
 }
 

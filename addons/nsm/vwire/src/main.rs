@@ -2,6 +2,7 @@
 
 mod agent;
 mod client;
+mod close;
 mod connect;
 mod dns;
 mod endpoint;
@@ -12,6 +13,7 @@ mod list;
 mod manager;
 mod namespace;
 mod offer;
+mod original;
 mod permanent;
 mod pool;
 
@@ -58,7 +60,7 @@ fn main() -> ExitCode {
             }
             Command::Connect(connect) => agent::run(&options, &connect.lifetime, connect.run(&options)).await,
             Command::List => list::list(&options).await,
-            Command::Close { name } => list::close(&options, &name).await,
+            Command::Close { name } => close::close(&options, &name).await,
             Command::Watch => list::watch(&options).await,
         }
     })

@@ -39,7 +39,7 @@ impl Target {
     }
 
     /// Checks that the options select the same namespace in a unit and after a reboot. Returns its name in `ip netns`.
-    pub(crate) fn lasting_name(&self) -> Result<Option<&str>> {
+    pub(crate) fn check_permanent(&self) -> Result<Option<&str>> {
         let namespace = self.find()?;
         if let Some(path) = &self.netns {
             // After a reboot, the same path in /proc belongs to another process.
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn a_path_cannot_be_permanent() {
         let target = Target { netns: Some(OWN.into()), container: None };
-        assert!(target.lasting_name().unwrap_err().to_string().contains("a name from `ip netns list`"));
+        assert!(target.check_permanent().unwrap_err().to_string().contains("a name from `ip netns list`"));
     }
 
     #[test]

@@ -93,7 +93,7 @@ impl Offer {
         self.check()?;
         self.check_chain(options).await?;
         let target = self.target.find()?;
-        let name = permanent::own_id().unwrap_or_else(|| self.new_name());
+        let name = permanent::id_from_unit().unwrap_or_else(|| self.new_name());
         let _entry = Agent::new(name.clone(), &self.service, None).enter(options)?;
         let namespace = if self.exit || self.vl3 { router()? } else { target.clone() };
         let kind = self.kind(options, &namespace)?;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::timeout_at;
 use tonic::Result;
 
-use crate::client::{Client, Draft, Facts, Outcome, Output};
+use crate::client::{Client, Draft, Environment, Outcome, Output};
 use crate::device::Namespace;
 use crate::directory::Directory;
 use crate::end::{CloseReason, End, Key, Owner, client_id};
@@ -45,7 +45,7 @@ impl Clients {
         let mut end = table.get(&key);
         let known =
             end.as_ref().map(|end| Draft { vwire: end.vwire.clone(), state: end.state.borrow().clone() });
-        let mut client = Client::new(request, known, self.facts(namespace));
+        let mut client = Client::new(request, known, self.environment(namespace));
         let mut directory = self.directory.clone();
         loop {
             match client.poll_output() {
@@ -117,8 +117,8 @@ impl Clients {
         Ok(())
     }
 
-    fn facts(&self, namespace: &Namespace) -> Facts<'_> {
-        Facts {
+    fn environment(&self, namespace: &Namespace) -> Environment<'_> {
+        Environment {
             network: &self.gateway.options.network,
             excluded: &self.excluded,
             namespace_error: namespace.as_ref().err().cloned(),
