@@ -12,6 +12,7 @@ pub(super) const NODE: Package = Package {
     programs: &["hopmesh", "hopmeshd"],
     units: &[],
     depends: &[],
+    recommends: &[],
     scripts: &[],
     docs: &[],
     description: &[],
@@ -25,6 +26,7 @@ pub(super) const ADD_ONS: &[Package] = &[
         programs: &["hopmesh-hub", "hopmesh-topic"],
         units: &[],
         depends: &[],
+        recommends: &[],
         scripts: &[],
         docs: &["README.md", "topics.md"],
         description: &[
@@ -39,7 +41,9 @@ pub(super) const ADD_ONS: &[Package] = &[
         programs: &["hopmesh-nsm", "hopmesh-wire", "hopmesh-wire-helper"],
         units: &["hopmesh-wire-helper.socket", "hopmesh-wire-helper.service"],
         depends: &["iproute2", "nftables"],
+        recommends: &[],
         scripts: &[
+            ("postinst", include_str!("../../../packaging/deb/add-on/nsm.postinst")),
             ("prerm", include_str!("../../../packaging/deb/add-on/nsm.prerm")),
             ("postrm", include_str!("../../../packaging/deb/add-on/nsm.postrm")),
         ],
@@ -61,6 +65,7 @@ pub(super) const ADD_ONS: &[Package] = &[
             "hopmesh-work-podman.service",
         ],
         depends: &["dbus-system-bus", "nftables", "systemd (>= 252)"],
+        recommends: &[],
         scripts: &[
             ("prerm", include_str!("../../../packaging/deb/add-on/work.prerm")),
             ("postrm", include_str!("../../../packaging/deb/add-on/work.postrm")),
@@ -78,6 +83,8 @@ pub(super) const ADD_ONS: &[Package] = &[
         programs: &["hopmesh-share", "hopmesh-open", "hopmesh-find"],
         units: &[],
         depends: &[],
+        // Only links for browsers need it, to verify a gateway.
+        recommends: &["ca-certificates"],
         scripts: &[("postrm", include_str!("../../../packaging/deb/add-on/share.postrm"))],
         docs: &["README.md", "PROTOCOL.md", "dht/README.md"],
         description: &[
@@ -98,6 +105,8 @@ pub(super) struct Package {
     pub(super) units: &'static [&'static str],
     /// Packages that it needs besides the node.
     pub(super) depends: &'static [&'static str],
+    /// Packages that only some of its features need.
+    pub(super) recommends: &'static [&'static str],
     /// The binaries that are installed.
     pub(super) programs: &'static [&'static str],
     /// Maintainer scripts, each with lines that are appended to it.
