@@ -234,7 +234,7 @@ impl Clients {
     pub(crate) fn refuse(&self, refusal: Refusal, client: &str, detail: String) {
         self.count(refusal);
         let text = format!("refused {client}: {refusal}");
-        self.reports.add(Report { text, detail, is_problem: !refusal.is_anonymous() });
+        self.reports.add(Report::new(text, detail, !refusal.is_anonymous()));
     }
 
     pub(crate) fn count(&self, refusal: Refusal) {

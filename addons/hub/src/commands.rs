@@ -120,7 +120,11 @@ pub(crate) async fn answer(hub: &Hub, request: Request, mut caller: Caller) {
             let rules = devices.into_iter().map(|(name, device)| (name, device.rules));
             caller.reply(Ok(rules.collect::<BTreeMap<_, _>>())).await;
         }
-        (Request::Status, Ok(())) => caller.reply(Ok(status(hub))).await,
+        (Request::Status, Ok(())) => {
+            let mut status = status(hub);
+            status.problems.extend(link_problems(hub));
+            caller.reply(Ok(status)).await;
+        }
     }
 }
 
@@ -145,12 +149,16 @@ fn remove_device(hub: &Hub, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// The hub's part of `hopmesh status`, `hopmesh doctor` and the node's metrics.
+/// The hub's part of `hopmesh status`, `hopmesh doctor` and the node's metrics. A missing link is no problem there,
+/// because its usual cause is a machine that sleeps.
 pub(crate) fn report(hub: &Hub) -> Report {
     let Status { hubs, topics, channels, refused, problems, .. } = status(hub);
     let clients: u64 = topics.get("clients").into_iter().chain(channels.get("programs")).sum();
     let linked = hubs.iter().filter(|hub| hub.is_linked).count();
-    let summary = format!("{}, linked to {}", count(clients, "client"), count(linked, "other hub"));
+    let mut summary = format!("{}, linked to {}", count(clients, "client"), count(linked, "other hub"));
+    if linked < hubs.len() {
+        summary += &format!(", and not to {} (`hopmesh hub status`)", hubs.len() - linked);
+    }
     let mut report = Report { summary, problems, ..Report::default() };
     report.add(Kind::Gauge, "other_hubs", "Hubs on other machines.", hubs.len());
     report.add(Kind::Gauge, "linked_hubs", "Other hubs that have a link to this one.", linked);
@@ -180,14 +188,8 @@ fn status(hub: &Hub) -> Status {
         problems: Vec::from_iter(node_problem),
     };
     for peer in hub.links.peers().all() {
-        let link = hub.links.state(&peer);
-        let node = peer.name;
-        if let Some(error) = link.error.as_ref().filter(|_| !link.is_open()) {
-            status.problems.push(format!(
-                "no link to {node} on tcp/{LINK_PORT} ({error}): run `hopmesh why {node}` here, and `hopmesh hub status` there"
-            ));
-        }
-        status.hubs.push(OtherHub { node, is_linked: link.is_open() });
+        let is_linked = hub.links.state(&peer).is_open();
+        status.hubs.push(OtherHub { node: peer.name, is_linked });
     }
     for claim in hub.names.claims() {
         let is_owner = hub.names.is_owner(&claim);
@@ -203,6 +205,18 @@ fn status(hub: &Hub) -> Status {
     }
     status.problems.extend(hub.reports.problems());
     status
+}
+
+fn link_problems(hub: &Hub) -> Vec<String> {
+    let problem = |peer: sdk::Peer| {
+        let link = hub.links.state(&peer);
+        let error = link.error.as_ref().filter(|_| !link.is_open())?;
+        let node = peer.name;
+        Some(format!(
+            "no link to {node} on tcp/{LINK_PORT} ({error}): run `hopmesh why {node}` here, and `hopmesh hub status` there"
+        ))
+    };
+    hub.links.peers().all().into_iter().filter_map(problem).collect()
 }
 
 fn statistics(runner: &Runner<impl Engine>) -> BTreeMap<String, u64> {

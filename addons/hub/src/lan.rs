@@ -216,7 +216,7 @@ impl Lan {
     }
 
     fn warn(&self, text: String, detail: String) {
-        self.reports.add(Report { text, detail, is_problem: true });
+        self.reports.add(Report::new(text, detail, true));
     }
 }
 

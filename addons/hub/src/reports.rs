@@ -37,9 +37,9 @@ struct Event {
 
 impl Reports {
     pub(crate) fn add(&self, report: Report) {
-        let Report { text, detail, is_problem } = report;
+        let Report { text, detail, is_problem, count } = report;
         let events = if is_problem { &self.problems } else { &self.notices };
-        if let Some(line) = events.borrow_mut().add(text, detail, Instant::now()) {
+        if let Some(line) = events.borrow_mut().add(text, detail, count, Instant::now()) {
             log(&line, is_problem);
             self.added.notify_one();
         }
@@ -79,22 +79,20 @@ impl Reports {
 
 impl Events {
     /// Returns the line to log if the event is new.
-    fn add(&mut self, text: String, detail: String, now: Instant) -> Option<String> {
+    fn add(&mut self, text: String, detail: String, count: u64, now: Instant) -> Option<String> {
         let has_room = self.0.len() < REPORTS_MAX || self.0.contains_key(&text);
         let (text, detail) =
             if has_room { (text, detail) } else { (OTHERS.into(), annotate(&text, &[&detail])) };
         if let Some(event) = self.0.get_mut(&text) {
-            event.count += 1;
+            event.count += count;
             event.detail = detail;
             event.last = now;
             return None;
         }
         let line = annotate(&text, &[&detail]);
         let interval = REPORT_INTERVAL_MIN;
-        self.0.insert(
-            text,
-            Event { detail, count: 1, logged: 1, last: now, interval, next_line: now + interval },
-        );
+        self.0
+            .insert(text, Event { detail, count, logged: 1, last: now, interval, next_line: now + interval });
         Some(line)
     }
 
@@ -132,9 +130,9 @@ mod tests {
     fn every_repetition_is_counted_in_a_later_line() {
         let now = Instant::now();
         let mut events = Events::default();
-        assert_eq!(events.add("lost".into(), "a".into(), now).unwrap(), "lost (a)");
+        assert_eq!(events.add("lost".into(), "a".into(), 1, now).unwrap(), "lost (a)");
         for detail in ["b", "c"] {
-            assert_eq!(events.add("lost".into(), detail.into(), now), None);
+            assert_eq!(events.add("lost".into(), detail.into(), 1, now), None);
         }
         assert!(events.take_due(now).is_empty());
         assert_eq!(events.take_due(now + REPORT_LIFETIME), ["lost (2 × more; c)"]);
@@ -145,7 +143,7 @@ mod tests {
     fn a_flood_of_different_events_fills_neither_the_log_nor_the_memory() {
         let now = Instant::now();
         let mut events = Events::default();
-        let lines = (0..10_000).filter_map(|number| events.add(number.to_string(), String::new(), now));
+        let lines = (0..10_000).filter_map(|number| events.add(number.to_string(), String::new(), 1, now));
         assert_eq!(lines.count(), REPORTS_MAX + 1);
         assert_eq!(events.0.len(), REPORTS_MAX + 1);
     }

@@ -12,6 +12,8 @@ use crate::limits::{CLOCK_CEILING, CLOCK_JUMP_MIN, Time};
 pub(crate) struct MeshClock {
     /// The amount by which the clock is ahead of the broker's own time, which the methods take as `now`.
     lead: Time,
+    /// The reading after the stored state was loaded. All stored readings are at most this.
+    pub at_start: Time,
     /// Whether the other hubs should learn the reading at once.
     pub has_jumped: bool,
 }
@@ -29,7 +31,7 @@ impl MeshClock {
 
     /// Jumps forward to the reading of another clock. Returns that reading, lowered if no honest hub can have it.
     pub(crate) fn observe(&mut self, reading: Time, now: Time) -> Time {
-        // The ceiling rises faster than the clock, so hubs that were pushed up to it soon agree again.
+        // Cap hostile readings. The cap rises twice as fast as time, so honest readings soon fall below it again.
         let reading = reading.min(CLOCK_CEILING + 2 * now);
         let jump = reading.saturating_sub(self.read(now));
         self.lead += jump;

@@ -8,7 +8,7 @@ use minicbor::Encode;
 
 use crate::Settings;
 use crate::clock::MeshClock;
-use crate::limits::{BATCH, SOCKET_WINDOW, TIMER_STEP, Time};
+use crate::limits::{BATCH, CLOCK_JUMP_MIN, SOCKET_WINDOW, TIMER_STEP, Time};
 use crate::peer::PeerId;
 use crate::session::SessionId;
 use crate::store::Key;
@@ -16,8 +16,10 @@ use crate::store::Key;
 #[derive(Default)]
 pub(crate) struct Context {
     pub settings: Settings,
-    /// The wall clock at the start, plus the time since then. It never jumps.
+    /// The time for deadlines. It never jumps while the hub runs, and advances with the wall clock between two runs.
     pub now: Time,
+    /// The amount by which the wall clock is ahead of `now`: the sum of its jumps in all runs.
+    pub wall_offset: i64,
     pub clock: MeshClock,
     /// The queues whose search for retained messages continues in the next round.
     pub deferred: BTreeSet<Receiver>,
@@ -39,6 +41,8 @@ pub(crate) struct Context {
     pub needs_sync: bool,
     pub received: Traffic,
     pub sent: Traffic,
+    /// The reports of this round, by text. Giving up a queue may repeat one a million times.
+    reports: BTreeMap<String, Report>,
     written: Vec<ConnectionId>,
 }
 
@@ -75,6 +79,19 @@ impl Context {
         self.clock.read(self.now)
     }
 
+    pub(crate) fn wall_time(&self) -> Time {
+        self.now.saturating_add_signed(self.wall_offset)
+    }
+
+    /// Follows the wall clock. Its jumps are stored, so that the next run does not take them for time that has passed.
+    pub(crate) fn set_wall_time(&mut self, wall: Time) {
+        self.clock.observe(wall, self.now);
+        if wall.abs_diff(self.wall_time()) >= CLOCK_JUMP_MIN {
+            self.wall_offset = wall.wrapping_sub(self.now).cast_signed();
+            self.store(Key::WallOffset, self.wall_offset);
+        }
+    }
+
     /// A number that is higher than all earlier and all stored ones.
     pub(crate) fn next_serial(&mut self) -> u64 {
         self.serial += 1;
@@ -102,12 +119,19 @@ impl Context {
 
     /// Reports a problem that the operator should solve.
     pub(crate) fn warn(&mut self, text: String, detail: String) {
-        self.outputs.push_back(Output::Report(Report { text, detail, is_problem: true }));
+        self.report(Report::new(text, detail, true));
     }
 
     /// Reports an event that needs no action.
     pub(crate) fn inform(&mut self, text: String, detail: String) {
-        self.outputs.push_back(Output::Report(Report { text, detail, is_problem: false }));
+        self.report(Report::new(text, detail, false));
+    }
+
+    fn report(&mut self, report: Report) {
+        match self.reports.get_mut(&report.text) {
+            Some(earlier) => earlier.count += 1,
+            None => drop(self.reports.insert(report.text.clone(), report)),
+        }
     }
 
     /// Stores a value before anything more is sent.
@@ -154,6 +178,7 @@ impl Context {
     }
 
     pub(crate) fn flush(&mut self) {
+        self.outputs.extend(take(&mut self.reports).into_values().map(Output::Report));
         self.outputs.extend(take(&mut self.needs_sync).then_some(Output::Sync));
         self.outputs.extend(self.written.drain(..).filter_map(|id| self.sockets.get_mut(&id)?.flush(id)));
     }

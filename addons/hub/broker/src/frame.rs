@@ -147,7 +147,7 @@ impl Item {
         }
     }
 
-    /// The message, if no later link would bring it again.
+    /// The message of a `Publish` or `Job`. Dropping it is a loss, whereas retained copies are offered again.
     pub(crate) fn publication(&self) -> Option<&Message> {
         self.message().filter(|_| matches!(self, Self::Publish(..) | Self::Job(..)))
     }

@@ -58,7 +58,7 @@ use crate::system::System;
 
 /// The broker of one hub.
 pub struct Broker {
-    /// The start time, on the monotonic clock and on the wall clock.
+    /// The start time, on the monotonic clock and as a [`Time`].
     started: (Instant, Time),
     seed: u64,
     context: Context,
@@ -106,8 +106,10 @@ impl Broker {
     /// Starts a broker with the retained messages, persistent sessions and queues of its last run.
     #[must_use]
     pub fn new(start: Start, settings: Settings, now: Instant) -> Self {
+        let wall = start.unix.as_micros() as Time;
+        let wall_offset = store::wall_offset(&start.stored);
         let mut broker = Self {
-            started: (now, start.unix.as_micros() as Time),
+            started: (now, wall.saturating_add_signed(wall_offset.saturating_neg())),
             seed: start.seed,
             context: Context::default(),
             clients: BTreeMap::new(),
@@ -122,7 +124,9 @@ impl Broker {
             have_groups_changed: false,
         };
         broker.context.settings = settings;
+        broker.context.wall_offset = wall_offset;
         broker.set_clock(now);
+        broker.context.set_wall_time(wall);
         broker.restore(start.stored);
         broker
     }
@@ -278,7 +282,7 @@ impl Engine for Broker {
 
     fn set_wall_clock(&mut self, unix: Duration, now: Instant) {
         self.set_clock(now);
-        self.context.clock.observe(unix.as_micros() as Time, self.context.now);
+        self.context.set_wall_time(unix.as_micros() as Time);
     }
 
     fn poll_output(&mut self, _: Instant) -> Output {

@@ -31,6 +31,10 @@ pub(crate) const HEARTBEAT_INTERVAL: Time = WILL_SILENCE / 3;
 /// Time after which a retained message from one hub is offered to the others. Its own hub has usually reached them by
 /// then, and a topic that changes often needs only one offer.
 pub(crate) const OFFER_DELAY: Time = 10 * SECOND;
+/// Average interval of another hub's greetings. It sends one for each link and each change of the policy.
+pub(crate) const GREETING_INTERVAL: Time = SECOND;
+/// Greetings at once. An admin may change the policy several times in a row. Any more end the link, which loses nothing.
+pub(crate) const GREETING_BURST: Time = 32;
 /// Interval of the updates of `$SYS`, as in mosquitto.
 pub(crate) const SYSTEM_INTERVAL: Time = 10 * SECOND;
 /// Time without a link after which a hub's jobs go to other members. A redial is faster and causes no duplicates.
@@ -107,7 +111,7 @@ pub(crate) const OWNER_WILLS_MAX: usize = WILLS_MAX / 4;
 /// Time after which a receiver may delay the others again. A slow subscriber thus costs them 2.5% of their
 /// time.
 pub(crate) const DELAY_RESET_INTERVAL: Time = 10 * SECOND;
-/// Smallest jump of the mesh clock that the other hubs learn at once. Smaller ones wait for the next message.
+/// Smallest change of a clock that counts as a jump. Smaller ones are drift, and need neither a message nor a write.
 pub(crate) const CLOCK_JUMP_MIN: Time = SECOND;
 /// The year 2540, which no machine's clock can show. It keeps a hostile hub from making the mesh clock overflow.
 pub(crate) const CLOCK_CEILING: Time = 1 << 54;

@@ -9,7 +9,6 @@ use crate::context::Receiver;
 use crate::frame::{Frame, Interest, Item, Outcome};
 use crate::limits::{JOB_GRACE, LINK_UNSENT_MAX, PEER_FILTERS_MAX, SUBSCRIPTIONS_MAX, Time};
 use crate::loss::Loss;
-use crate::message::Source;
 use crate::peer::{Absence, Generation, Link, Peer, PeerId, Record};
 use crate::retained::Entry;
 use crate::shared::{Job, Ticket};
@@ -49,13 +48,35 @@ impl Broker {
         for (filter, _) in self.index.iter().filter(|(_, subscribers)| !subscribers.sessions.is_empty()) {
             peer.advertise(filter, self.interest(filter), &mut self.context);
         }
-        peer.send(&Frame::Barrier(self.context.next_serial()), &mut self.context);
+        let barrier = self.context.next_serial();
+        peer.send(&Frame::Barrier(barrier), &mut self.context);
         if has_changed {
-            let Record { node, grants, .. } = &peer.record;
-            let is_denied =
-                |entry: &Entry| entry.is_from(node) && !grants.allows(Action::Publish, &entry.message.topic);
-            self.retained.remove_where(is_denied, &mut self.context);
+            self.remove_denied(id);
             self.send_state(id);
+        }
+        if let Some(link) = &mut self.peer(id).0.link {
+            link.awaited = barrier;
+            link.is_greeting = true;
+        }
+    }
+
+    /// Greets a peer again, so that it sends its state again.
+    fn resynchronise(&mut self, id: PeerId) {
+        self.greet(id, self.peers[&id].record.grants.clone());
+    }
+
+    /// Removes the retained messages that a peer may no longer publish. Other hubs may have valid ones instead.
+    fn remove_denied(&mut self, id: PeerId) {
+        let record = &self.peers[&id].record;
+        let is_denied =
+            |entry: &Entry| entry.is_from(&record.node) && !record.may_publish(&entry.message.topic);
+        if self.retained.remove_where(is_denied, &mut self.context) {
+            let others = self.peers.values().filter(|peer| peer.id != id && peer.link.is_some());
+            others
+                .map(|peer| peer.id)
+                .collect::<Vec<_>>()
+                .into_iter()
+                .for_each(|other| self.resynchronise(other));
         }
     }
 
@@ -68,8 +89,9 @@ impl Broker {
 
     pub(crate) fn read_link(&mut self, id: PeerId, bytes: &[u8]) {
         let result = self.read_frames(id, bytes);
+        self.correct_outdated(id);
         let (peer, context) = self.peer(id);
-        // After a restart, a resent item can only do harm if its first copy has changed the store.
+        // Store `received` together with the items' effects, so that an item that is resent after a crash is ignored.
         if context.needs_sync {
             peer.store(context);
         }
@@ -89,13 +111,17 @@ impl Broker {
         peer.record.clock = context.clock.observe(sent, context.now);
         peer.wills.heard = context.now;
         if peer.link.as_mut().is_some_and(|link| take(&mut link.was_silent)) {
-            self.withdraw_presumed_wills(id);
-            self.greet(id, self.peers[&id].record.grants.clone());
+            self.resynchronise(id);
         }
         let mut ack = None;
         while decoder.position() < bytes.len() {
             let (peer, context) = self.peer(id);
-            match decoder.decode()? {
+            let frame = decoder.decode()?;
+            let is_costly = matches!(frame, Frame::Hello(..) | Frame::Item(_, Item::Wills(_)));
+            if is_costly && !peer.link.as_mut().is_some_and(|link| link.admits_greeting(context.now)) {
+                return Err(decode::Error::message("too many greetings"));
+            }
+            match frame {
                 Frame::Hello(epoch, sequence) => self.handle_hello(id, epoch, sequence),
                 Frame::Interest(filter, interest) => self.handle_interest(id, filter, interest),
                 Frame::Barrier(barrier) => self.handle_barrier(id, barrier),
@@ -132,7 +158,6 @@ impl Broker {
             self.abandon_jobs(id, |sequence, _| sequence < first_fresh);
         }
         self.have_groups_changed = true;
-        self.withdraw_presumed_wills(id);
         self.send_state(id);
     }
 
@@ -192,13 +217,7 @@ impl Broker {
             return self.settle(ticket, Outcome::Refused);
         }
         match item.rebase(sent, self.context.now) {
-            Item::Publish(message, version) => {
-                let is_repeated_will = self.end_will(id, &message);
-                if !is_repeated_will {
-                    self.route(&message, Source::Hub);
-                }
-                version.iter().for_each(|version| self.merge_publication(id, &message, *version, sent));
-            }
+            Item::Publish(message, version) => self.handle_publication(id, message, version, sent),
             Item::Retained(message, version) => self.merge_scanned(id, message, version, sent),
             Item::Offer(topic, rank) => self.handle_offer(id, &topic, rank),
             Item::Copy(message, provenance) => self.merge_copy(id, message, provenance),
@@ -228,6 +247,9 @@ impl Broker {
             peer.send(&barrier, context);
         } else if barrier >= link.awaited {
             link.confirmed = barrier;
+            if take(&mut link.is_greeting) {
+                self.withdraw_presumed_wills(id);
+            }
             self.answer_requests();
         }
     }

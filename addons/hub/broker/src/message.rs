@@ -111,6 +111,8 @@ pub(crate) enum Source {
     Hub,
     /// A retained message that was published earlier.
     Retained,
+    /// The newest retained message of a topic, after subscribers have received an outdated one.
+    Correction,
 }
 
 impl Broker {
@@ -162,7 +164,7 @@ impl Broker {
             }
             matched.extend(subscribers.sessions.iter().filter(|(id, subscription)| match source {
                 Source::Client(publisher, _) => !subscription.no_local || publisher != **id,
-                Source::Hub => true,
+                Source::Hub | Source::Correction => true,
                 Source::Retained => subscription.wants_retained && !subscription.awaits_replay,
             }));
         }
@@ -183,7 +185,11 @@ impl Broker {
             };
             let mut delivery = Delivery::new(message, first);
             overlapping[1..].iter().for_each(|(_, subscription)| delivery.merge(subscription));
-            delivery.retain |= source == Source::Retained;
+            if matches!(source, Source::Retained | Source::Correction) {
+                // The publication itself may arrive as well, so this cannot promise "exactly once".
+                delivery.qos = delivery.qos.min(1);
+                delivery.retain = true;
+            }
             session.enqueue(delivery, &mut self.context);
         }
 
@@ -194,7 +200,7 @@ impl Broker {
                     peer.queue_message(Item::Publish(message.clone(), clock), *expiry_s, &mut self.context)
                 };
                 let is_queued = peers.get(&id).is_some_and(publish);
-                if clock.is_some() && !is_queued {
+                if clock.is_some() && !is_queued && peer.may_receive(message) {
                     peer.send_copy(&message.topic, &mut self.context);
                 }
             }

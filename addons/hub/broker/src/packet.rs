@@ -86,6 +86,10 @@ pub(crate) enum Version {
 
 /// The bit of the protocol level with which mosquitto announces a bridge (`try_private` in mosquitto.conf(5)).
 const BRIDGE: u8 = 0x80;
+/// The position of the flags in a CONNECT of MQTT 3.1.1 or 5, and two of them.
+const FLAGS: usize = 7;
+const USER_NAME: u8 = 0x80;
+const PASSWORD: u8 = 0x40;
 /// The flag of a repeated packet.
 const DUP: u8 = 0x08;
 
@@ -203,8 +207,13 @@ fn parse_connect(body: &[u8]) -> Result<Packet, MqttError> {
         return Err(MqttError::MalformedPacket);
     }
     // The library knows neither bridges nor MQTT 3.1, whose fields are those of 3.1.1.
-    let body = &[b"\0\x04MQTT", &[parsed_level][..], rest].concat()[..];
+    let mut body = [b"\0\x04MQTT", &[parsed_level][..], rest].concat();
     let is_v5 = version == Version::V5;
+    // It also refuses a password without a user name, which MQTT 5 allows. Such a password is read as the name.
+    if is_v5 && body[FLAGS] & (USER_NAME | PASSWORD) == PASSWORD {
+        body[FLAGS] ^= USER_NAME | PASSWORD;
+    }
+    let body = &body[..];
     let of_will = if is_v5 { v5_0::Connect::parse(body)?.0.will_props } else { vec![] };
     either!(is_v5, Connect(body), |packet, properties| {
         let will = packet.will_topic().zip(packet.will_payload()).map(|(topic, payload)| {

@@ -10,7 +10,9 @@ use crate::backlog::Backlog;
 use crate::context::{Context, Receiver};
 use crate::filter;
 use crate::frame::{Frame, Interest};
-use crate::limits::{HEARTBEAT_INTERVAL, JOB_PROBE_INTERVAL, LINK_UNSENT_MAX, Time};
+use crate::limits::{
+    GREETING_BURST, GREETING_INTERVAL, HEARTBEAT_INTERVAL, JOB_PROBE_INTERVAL, LINK_UNSENT_MAX, Time,
+};
 use crate::message::Message;
 use crate::queue::Queue;
 use crate::replication::Replication;
@@ -91,8 +93,12 @@ pub(crate) struct Link {
     pub generation: Option<Generation>,
     /// Our highest barrier that the peer has confirmed.
     pub confirmed: u64,
-    /// The barrier after our last request for a copy. Earlier confirmations do not count.
+    /// The barrier after our last `Hello` or request for a copy. Earlier confirmations do not count.
     pub awaited: u64,
+    /// Whether the peer's answer to our `Hello` is incomplete.
+    pub is_greeting: bool,
+    /// The time up to which the peer has used its allowance of greetings.
+    pub greetings_until: Time,
     /// A barrier that timed out. No SUBACK waits for the peer until it confirms this one.
     pub missed: u64,
     /// Whether the peer is between its `Hello` and the barrier that ends its filters.
@@ -112,6 +118,14 @@ pub(crate) struct Link {
 pub(crate) enum Generation {
     Old,
     Current,
+}
+
+impl Link {
+    /// Counts a message that costs a pass over all retained messages or wills. Returns false if there are too many.
+    pub(crate) fn admits_greeting(&mut self, now: Time) -> bool {
+        self.greetings_until = self.greetings_until.max(now) + GREETING_INTERVAL;
+        self.greetings_until <= now + GREETING_BURST * GREETING_INTERVAL
+    }
 }
 
 impl fmt::Display for Record {

@@ -25,7 +25,7 @@ pub(crate) struct Queue {
     unsent: VecDeque<Queued>,
     unacknowledged: VecDeque<Queued>,
     /// The size of the items that are queued regardless of the limits.
-    overhead: usize,
+    control_bytes: usize,
 }
 
 #[derive(Encode, Decode)]
@@ -47,7 +47,7 @@ impl Queue {
 
     /// Whether the peer keeps causing items and does not take them.
     pub(crate) fn is_overrun(&self, context: &Context) -> bool {
-        self.overhead > context.settings.disk_limit.saturating_add(2 * WILLS_MAX)
+        self.control_bytes > context.settings.disk_limit.saturating_add(2 * WILLS_MAX)
     }
 }
 
@@ -106,7 +106,7 @@ impl Peer {
     }
 
     /// Queues an item regardless of the limits.
-    pub(crate) fn enqueue(&mut self, item: Item, context: &mut Context) {
+    pub(crate) fn enqueue_unlimited(&mut self, item: Item, context: &mut Context) {
         self.push(item, 0, context);
     }
 
@@ -139,7 +139,7 @@ impl Peer {
     fn add(&mut self, queued: Queued, context: &mut Context) {
         self.backlog.add(queued.item.size(), context);
         if queued.item.publication().is_none() {
-            self.queue.overhead += queued.item.size();
+            self.queue.control_bytes += queued.item.size();
         }
         self.queue.unsent.push_back(queued);
     }
@@ -238,7 +238,7 @@ impl Peer {
     fn release(&mut self, queued: &Queued, context: &mut Context) {
         self.backlog.remove(queued.item.size(), context);
         if queued.item.publication().is_none() {
-            self.queue.overhead -= queued.item.size();
+            self.queue.control_bytes -= queued.item.size();
         }
         if queued.item.is_reliable() && !matches!(queued.item, Item::Job(..)) {
             context.delete_later(Key::Queued(self.id, queued.sequence));

@@ -7,7 +7,6 @@
 //!
 //! An old hub takes no offers. For each of its filters, it gets the matching messages that were published here.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
@@ -36,6 +35,8 @@ pub(crate) struct Replication {
     needs_scan: bool,
     /// The sequence number of the last item of the latest batch.
     batch_end: u64,
+    /// The topics on which the current message of the peer has delivered an outdated value last.
+    outdated: BTreeSet<String>,
     /// Whether we have requested a copy since the peer's last confirmation.
     pub has_requested: bool,
 }
@@ -89,7 +90,7 @@ impl Peer {
         context.ready.insert(Receiver::Peer(self.id));
     }
 
-    fn offer_later(&mut self, topic: &str, context: &mut Context) {
+    pub(crate) fn offer_later(&mut self, topic: &str, context: &mut Context) {
         if let Some(Link { generation: Some(Generation::Current), replication, .. }) = &mut self.link {
             let first = || (context.wake_after(OFFER_DELAY), BTreeSet::new());
             replication.delayed.get_or_insert_with(first).1.insert(topic.into());
@@ -127,7 +128,7 @@ impl Peer {
     }
 
     fn enqueue_in_batch(&mut self, item: Item, context: &mut Context) {
-        self.enqueue(item, context);
+        self.enqueue_unlimited(item, context);
         self.link.iter_mut().for_each(|link| link.replication.batch_end = self.sequence);
     }
 
@@ -164,7 +165,8 @@ impl Peer {
 
 impl Broker {
     pub(crate) fn handle_offer(&mut self, id: PeerId, topic: &str, rank: Rank) {
-        let is_newer = self.retained.get(topic).is_none_or(|held| held.rank() < rank);
+        let is_held = self.retained.get(topic).is_some_and(|held| held.rank() == rank);
+        let is_newer = !is_held && self.retained.real(topic).is_none_or(|held| held.rank() < rank);
         let (peer, context) = self.peer(id);
         if is_newer && filter::is_topic(topic) && peer.record.may_publish(topic) {
             peer.link.iter_mut().for_each(|link| link.replication.has_requested = true);
@@ -179,26 +181,52 @@ impl Broker {
         }
     }
 
-    /// Retains a message that subscribers have just received. If it is outdated, they get the newest value again.
-    pub(crate) fn merge_publication(&mut self, id: PeerId, message: &Message, version: Time, sent: Time) {
-        let entry = self.entry_of(id, message.clone(), version, sent);
-        match self.retained.get(&message.topic).filter(|held| entry.compare(held).is_lt()) {
-            Some(newest) => self.route(&newest.message.clone(), Source::Retained),
-            None => self.merge(entry, id),
+    /// Delivers a message that was published at a peer, with its clock if it is retained.
+    pub(crate) fn handle_publication(
+        &mut self,
+        id: PeerId,
+        message: Message,
+        version: Option<Time>,
+        sent: Time,
+    ) {
+        let is_repeated_will = self.note_publication(id, &message);
+        if !is_repeated_will {
+            self.route(&message, Source::Hub);
+        }
+        let Some(version) = version else { return };
+        let entry =
+            self.entry_of(id, message.clone(), version, self.context.mesh_time().saturating_sub(sent));
+        let is_outdated = self.retained.get(&message.topic).is_some_and(|held| entry.compare(held).is_lt());
+        self.merge(entry, id);
+        let Some(link) = self.peer(id).0.link.as_mut().filter(|_| !is_repeated_will) else { return };
+        if is_outdated {
+            link.replication.outdated.insert(message.topic.clone());
+        } else {
+            link.replication.outdated.remove(&message.topic);
+        }
+    }
+
+    /// Sends the newest values again to subscribers that have just received outdated ones from a peer.
+    pub(crate) fn correct_outdated(&mut self, id: PeerId) {
+        let Some(link) = &mut self.peer(id).0.link else { return };
+        for topic in take(&mut link.replication.outdated) {
+            if let Some(newest) = self.retained.get(&topic) {
+                self.route(&newest.message.clone(), Source::Correction);
+            }
         }
     }
 
     /// Retains a message that an old hub has sent for one of our filters.
     pub(crate) fn merge_scanned(&mut self, id: PeerId, message: Message, version: Time, sent: Time) {
-        let entry = self.entry_of(id, message, version, sent);
+        // The mesh clock may have jumped since this message was published. That must not make it newer.
+        let entry = self.entry_of(id, message, version, self.context.wall_time().saturating_sub(sent));
         self.merge(Entry { is_fetched: true, ..entry }, id);
     }
 
-    /// The entry for a message that was published at a peer.
-    fn entry_of(&mut self, id: PeerId, message: Message, version: Time, sent: Time) -> Entry {
+    /// The entry for a message that was published at a peer, whose clock is behind ours by `lag`.
+    fn entry_of(&mut self, id: PeerId, message: Message, version: Time, lag: Time) -> Entry {
         let (peer, context) = self.peer(id);
         // An old hub does not follow the mesh clock. If its own clock is far behind, only the message's age counts.
-        let lag = context.mesh_time().saturating_sub(sent);
         let is_behind = !peer.is_current() && lag > CLOCK_SKEW_MAX;
         let clock = if is_behind { version.saturating_add(lag) } else { version };
         Entry { version, ..Entry::new(message, &peer.record.node, context.clock.observe(clock, context.now)) }
@@ -225,7 +253,10 @@ impl Broker {
     /// it now.
     pub(crate) fn merge(&mut self, entry: Entry, sender: PeerId) {
         let held = self.retained.get(&entry.message.topic);
-        if held.is_some_and(|held| entry.compare(held) != Ordering::Greater) {
+        let beats = |held: Option<&Entry>| held.is_none_or(|held| entry.compare(held).is_gt());
+        let is_visible = beats(held);
+        let is_hidden_by_will = !entry.is_presumed && beats(self.retained.real(&entry.message.topic));
+        if !is_visible && !is_hidden_by_will {
             return;
         }
         let is_change = match held {
@@ -235,7 +266,7 @@ impl Broker {
             Some(_) | None => entry.is_current(self.context.now),
         };
         let message = entry.message.clone();
-        let is_update = entry.is_fetched && is_change;
+        let is_update = entry.is_fetched && is_visible && is_change;
         if self.retained.replace(entry, &self.peers[&sender].record, &mut self.context) {
             let others = self.peers.values_mut().filter(|peer| peer.id != sender);
             others.for_each(|peer| peer.offer_later(&message.topic, &mut self.context));

@@ -1,15 +1,16 @@
-//! The retained messages of all hubs. For each topic, the highest [`Rank`] wins; an empty payload is a tombstone.
+//! The retained messages of all hubs. For each topic, the highest [rank](Entry::rank) wins; an empty payload is a tombstone.
+
+mod entry;
+mod presumed;
 
 use std::cell::Cell;
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use hub_engine::NodeId;
-use minicbor::{Decode, Encode};
 
+pub(crate) use self::entry::Entry;
 use crate::context::Context;
-use crate::frame::{Provenance, Rank};
 use crate::limits::{
     EVICTION_INTERVAL, ORIGIN_RETAINED_MAX, OWNER_RETAINED_MAX, RETAINED_MAX, SCAN_ROUND, Time,
 };
@@ -22,6 +23,9 @@ use crate::{filter, peer, session};
 pub(crate) struct Retained {
     pub node: NodeId,
     entries: BTreeMap<String, Entry>,
+    /// The wills that hide some of `entries`.
+    presumed: BTreeMap<String, Entry>,
+    presumed_size: usize,
     /// The size of the entries, by [`Entry::account`].
     sizes: BTreeMap<NodeId, usize>,
     next_eviction: Time,
@@ -29,85 +33,6 @@ pub(crate) struct Retained {
     owner_sizes: BTreeMap<String, usize>,
     /// The entries that were compared with a filter in this round.
     visited: Cell<usize>,
-}
-
-#[derive(Encode, Decode)]
-pub(crate) struct Entry {
-    #[n(0)]
-    pub message: Message,
-    #[n(1)]
-    pub origin: NodeId,
-    /// The mesh clock at the publication.
-    #[n(2)]
-    pub clock: Time,
-    /// The clock as the origin sent it, which identifies a repeated message of an old hub.
-    #[n(3)]
-    pub version: Time,
-    /// Set only in the state of an old hub, for a copy that it no longer trusted.
-    #[n(4)]
-    pub is_stale: bool,
-    /// The publisher, if it is a client of this hub.
-    #[n(5)]
-    pub owner: Option<String>,
-    /// See [`Provenance::is_presumed`].
-    #[cbor(n(6), default)]
-    pub is_presumed: bool,
-    /// The hub that sent the message, unless that is its origin.
-    #[n(7)]
-    pub supplier: Option<NodeId>,
-    /// Whether the message arrived as a copy, and not as a publication.
-    #[cbor(skip)]
-    pub is_fetched: bool,
-    /// The serial number at the entry's arrival.
-    #[cbor(skip)]
-    pub serial: u64,
-}
-
-impl Entry {
-    pub(crate) fn new(message: Message, origin: &str, clock: Time) -> Self {
-        Self {
-            message,
-            origin: origin.into(),
-            clock,
-            version: clock,
-            is_stale: false,
-            owner: None,
-            is_presumed: false,
-            supplier: None,
-            is_fetched: false,
-            serial: 0,
-        }
-    }
-
-    pub(crate) fn rank(&self) -> Rank {
-        // FNV-1a. The hash only decides between publications of the same microsecond.
-        let hash = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-        Rank(self.clock, self.origin.bytes().fold(0x811c_9dc5, hash))
-    }
-
-    pub(crate) fn compare(&self, held: &Self) -> Ordering {
-        let is_repeated = self.origin == held.origin && self.version == held.version;
-        if is_repeated { Ordering::Equal } else { self.rank().cmp(&held.rank()) }
-    }
-
-    pub(crate) fn provenance(&self) -> Provenance {
-        Provenance { origin: self.origin.clone(), clock: self.clock, is_presumed: self.is_presumed }
-    }
-
-    /// Whether this hub has published or supplied the message.
-    pub(crate) fn is_from(&self, node: &str) -> bool {
-        self.origin == node || self.account() == node
-    }
-
-    /// The hub whose quota the entry uses. A hub cannot use the quota of others by claiming them as the origin.
-    fn account(&self) -> &NodeId {
-        self.supplier.as_ref().unwrap_or(&self.origin)
-    }
-
-    /// Whether new subscribers receive the message.
-    pub(crate) fn is_current(&self, now: Time) -> bool {
-        !self.message.payload.is_empty() && !self.message.is_expired(now)
-    }
 }
 
 impl Retained {
@@ -119,12 +44,22 @@ impl Retained {
         *entry.account() == self.node
     }
 
+    /// The entry that subscribers see.
     pub(crate) fn get(&self, topic: &str) -> Option<&Entry> {
+        self.entries.get(topic).map(|entry| self.visible(entry))
+    }
+
+    /// The entry regardless of a presumed will.
+    pub(crate) fn real(&self, topic: &str) -> Option<&Entry> {
         self.entries.get(topic)
     }
 
+    fn visible<'a>(&'a self, real: &'a Entry) -> &'a Entry {
+        self.presumed.get(&real.message.topic).unwrap_or(real)
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.values()
+        self.entries.values().map(|entry| self.visible(entry))
     }
 
     /// The entries that match a filter, in the order of their topics, starting after a topic.
@@ -135,7 +70,7 @@ impl Retained {
         let near = entries.take_while(move |(topic, _)| topic.starts_with(prefix));
         near.inspect(|_| self.visited.set(self.visited.get() + 1))
             .filter(move |(topic, _)| filter::matches(filter, topic))
-            .map(|(_, entry)| entry)
+            .map(|(_, entry)| self.visible(entry))
     }
 
     /// Whether this round has time for another search. If not, the timer is set for the next round.
@@ -160,7 +95,11 @@ impl Retained {
         context: &mut Context,
     ) -> Option<Time> {
         let after_held = self.get(&message.topic).map_or(0, |held| held.clock + 1);
-        let clock = context.clock.tick(context.now).max(after_held);
+        // A will from the last run dates from the hub's end. It must not replace what was published since then.
+        let earlier_will = message.will.filter(|number| *number <= context.clock.at_start);
+        let clock = earlier_will.unwrap_or_else(|| context.clock.tick(context.now)).max(after_held);
+        // The will would lose against a value that other hubs have, and that a crash has taken from this one.
+        context.needs_sync |= client.will.as_ref().is_some_and(|will| will.message.topic == message.topic);
         let entry =
             Entry { owner: Some(client.owner.clone()), ..Entry::new(message.clone(), &self.node, clock) };
         if !self.insert(entry, context) {
@@ -173,6 +112,9 @@ impl Retained {
     /// Retains a newer entry from another hub. If there is no room, it still removes the outdated one, and returns
     /// false.
     pub(crate) fn replace(&mut self, entry: Entry, sender: &peer::Record, context: &mut Context) -> bool {
+        if entry.is_presumed {
+            return self.presume(entry, context);
+        }
         let message = entry.message.clone();
         let is_kept = self.insert(entry, context);
         if !is_kept {
@@ -185,10 +127,13 @@ impl Retained {
     fn insert(&mut self, mut entry: Entry, context: &mut Context) -> bool {
         if !self.fits(&entry) && context.now >= self.next_eviction {
             self.next_eviction = context.now + EVICTION_INTERVAL;
-            self.evict(entry.account(), context);
+            self.evict(&entry, context);
         }
         if !self.fits(&entry) {
             return false;
+        }
+        if self.presumed.get(&entry.message.topic).is_some_and(|will| entry.compare(will).is_gt()) {
+            self.remove_presumed(&entry.message.topic, context);
         }
         entry.serial = context.next_serial();
         let key = Key::Retained(&entry.message.topic);
@@ -202,10 +147,13 @@ impl Retained {
         true
     }
 
-    /// Removes the older half of one hub's tombstones and expired messages. The newer ones are more likely to be needed
-    /// against a hub that returns with an outdated value.
-    fn evict(&mut self, account: &str, context: &mut Context) {
-        let spent = self.iter().filter(|entry| entry.account() == account && !entry.is_current(context.now));
+    /// Removes the older half of the tombstones and expired messages that share the full quota of an entry. The newer
+    /// ones are more likely to be needed against a hub that returns with an outdated value.
+    fn evict(&mut self, new: &Entry, context: &mut Context) {
+        let fits_owner = self.fits_owner(new);
+        let shares_quota =
+            |held: &&Entry| held.account() == new.account() && (fits_owner || held.owner == new.owner);
+        let spent = self.iter().filter(shares_quota).filter(|entry| !entry.is_current(context.now));
         let mut spent: Vec<_> = spent.map(|entry| (entry.clock, entry.message.clone())).collect();
         spent.sort_by_key(|(clock, _)| *clock);
         spent.truncate(spent.len().div_ceil(2));
@@ -219,11 +167,15 @@ impl Retained {
             self.entries.get(&entry.message.topic).filter(|held| held.account() == entry.account());
         let growth = entry.message.size().saturating_sub(replaced.map_or(0, |held| held.message.size()));
         let copies = self.sizes.iter().filter(|(origin, _)| **origin != self.node).map(|(_, size)| size);
-        let owned = entry.owner.as_ref().and_then(|owner| self.owner_sizes.get(owner)).unwrap_or(&0);
-        let freed = replaced.filter(|held| held.owner == entry.owner).map_or(0, |held| held.message.size());
-        owned + entry.message.size() <= OWNER_RETAINED_MAX + freed
+        self.fits_owner(entry)
             && self.sizes.get(entry.account()).unwrap_or(&0) + growth <= ORIGIN_RETAINED_MAX
             && (self.is_own(entry) || copies.sum::<usize>() + growth <= RETAINED_MAX - ORIGIN_RETAINED_MAX)
+    }
+
+    fn fits_owner(&self, entry: &Entry) -> bool {
+        let owned = entry.owner.as_ref().and_then(|owner| self.owner_sizes.get(owner)).unwrap_or(&0);
+        let replaced = self.entries.get(&entry.message.topic).filter(|held| held.owner == entry.owner);
+        owned + entry.message.size() <= OWNER_RETAINED_MAX + replaced.map_or(0, |held| held.message.size())
     }
 
     pub(crate) fn restore(&mut self, entry: Entry) {
@@ -236,13 +188,16 @@ impl Retained {
         }
     }
 
-    pub(crate) fn remove_where(&mut self, select: impl Fn(&Entry) -> bool, context: &mut Context) {
-        let selected: Vec<_> =
-            self.iter().filter(|entry| select(entry)).map(|entry| entry.message.clone()).collect();
+    /// Returns whether any entry was selected.
+    pub(crate) fn remove_where(&mut self, select: impl Fn(&Entry) -> bool, context: &mut Context) -> bool {
+        let all = self.entries.values().chain(self.presumed.values());
+        let selected: Vec<_> = all.filter(|entry| select(entry)).map(|entry| entry.message.clone()).collect();
         selected.iter().for_each(|message| self.remove(&message.topic, context));
+        !selected.is_empty()
     }
 
     fn remove(&mut self, topic: &str, context: &mut Context) {
+        self.remove_presumed(topic, context);
         if let Some(entry) = self.entries.remove(topic) {
             context.delete_later(Key::Retained(topic));
             self.release(entry);

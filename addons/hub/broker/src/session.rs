@@ -16,7 +16,7 @@ use crate::message::Message;
 use crate::packet::{Acknowledgement, Dialect, Reason};
 use crate::reply::SUCCESS;
 use crate::retained::Retained;
-use crate::shared::{Job, Ticket};
+use crate::shared::{self, Job, Ticket};
 use crate::store::Key;
 use crate::subscription::{Replay, Subscription};
 use crate::will::Will;
@@ -113,7 +113,7 @@ impl Delivery {
 
     /// Whether the delivery waits for a disconnected session. A will does so at any QoS, because it may be published
     /// at the hub's start, before any client is back.
-    fn waits(&self) -> bool {
+    fn is_kept_while_offline(&self) -> bool {
         self.qos > 0 || self.message.will.is_some()
     }
 
@@ -158,13 +158,13 @@ impl Session {
     }
 
     pub(crate) fn fits(&self, delivery: &Delivery, context: &Context) -> bool {
-        let may_grow = !self.backlog.is_long() || (self.is_persistent && delivery.waits());
+        let may_grow = !self.backlog.is_long() || (self.is_persistent && delivery.is_kept_while_offline());
         (may_grow && self.backlog.fits(delivery.size(), context))
             || (self.connection.is_some() && self.backlog.is_short())
     }
 
     pub(crate) fn enqueue(&mut self, delivery: Delivery, context: &mut Context) {
-        if self.connection.is_none() && !delivery.waits() {
+        if self.connection.is_none() && !delivery.is_kept_while_offline() {
             return context.count("dropped_offline");
         }
         if !self.fits(&delivery, context) && context.now >= self.next_eviction {
@@ -173,8 +173,10 @@ impl Session {
             // Expired messages stay if the client or another hub waits to complete them.
             let is_useless =
                 |held: &Delivery| held.message.is_expired(now) && held.packet_id == 0 && held.job.is_none();
-            for expired in self.extract(is_useless, context) {
-                context.lose(&expired.message, Loss::Expired, &self.record);
+            if self.queue.iter().any(is_useless) {
+                for expired in self.extract(is_useless, context) {
+                    context.lose(&expired.message, Loss::Expired, &self.record);
+                }
             }
         }
         if !self.fits(&delivery, context) {
@@ -206,12 +208,17 @@ impl Session {
             let Some(mut delivery) = self.queue.pop_front_if(|next| has_window || next.qos == 0) else {
                 break;
             };
+            let is_bound = shared::is_bound(&delivery);
             let result = self.send(&mut delivery, context);
             match result {
                 Ok(()) => context.count("messages_delivered"),
                 Err(loss) => context.lose(&delivery.message, loss, &self.record),
             }
-            if result.is_ok() && delivery.qos > 0 {
+            if result.is_err() && is_bound {
+                // The client may hold this packet ID, and would take the next message with it for a repetition.
+                delivery.is_received = true;
+                self.queue.push_front(delivery);
+            } else if result.is_ok() && delivery.qos > 0 {
                 self.store_packet_id(&delivery, context);
                 self.in_flight.insert(delivery.packet_id, delivery);
             } else {
@@ -323,7 +330,8 @@ impl Session {
 
     /// Whether a delivery is in the store. A job always is, because it must find another member after a crash.
     fn stores(&self, delivery: &Delivery) -> bool {
-        (self.is_persistent && delivery.waits()) || (delivery.job.is_some() && delivery.message.qos > 0)
+        (self.is_persistent && delivery.is_kept_while_offline())
+            || (delivery.job.is_some() && delivery.message.qos > 0)
     }
 
     fn store_delivery(&self, delivery: &Delivery, context: &mut Context) {

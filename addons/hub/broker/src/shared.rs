@@ -27,7 +27,7 @@ pub(crate) struct Job {
     /// Whether a disconnected member may get the job. False if the publisher's hub expected a connected one here.
     #[n(2)]
     pub may_wait: bool,
-    /// The refusals of each hub since the job last waited. The first is for its connected members, the second for all.
+    /// Refusals by hub since the job last waited. After one, skip that hub's connected members; after two, skip the hub.
     #[cbor(skip)]
     pub refusals: BTreeMap<PeerId, u64>,
 }
@@ -111,7 +111,7 @@ impl Broker {
         if let Some(Ticket(id, Some(sequence))) = ticket
             && let Some(peer) = self.peers.get_mut(&id)
         {
-            peer.enqueue(Item::Outcome(sequence, outcome), &mut self.context);
+            peer.enqueue_unlimited(Item::Outcome(sequence, outcome), &mut self.context);
         }
     }
 

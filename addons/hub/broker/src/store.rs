@@ -38,22 +38,38 @@ pub(crate) enum Key<'a> {
     /// The will of a peer's client, by number, and whether we have published it.
     #[n(9)]
     Will(#[n(0)] PeerId, #[n(1)] u64),
+    /// A will that hides the retained message of this topic.
+    #[n(10)]
+    Presumed(#[b(0)] &'a str),
+    /// See [`Context::wall_offset`](crate::context::Context::wall_offset).
+    #[n(11)]
+    WallOffset,
+}
+
+/// Reads the value that all stored times depend on.
+pub(crate) fn wall_offset(stored: &BTreeMap<Bytes, Bytes>) -> i64 {
+    stored.get(&hub_engine::encode(Key::WallOffset)).and_then(|value| decode(value).ok()).unwrap_or(0)
 }
 
 impl Broker {
     pub(crate) fn restore(&mut self, stored: BTreeMap<Bytes, Bytes>) {
         for (key, value) in stored {
             if self.restore_value(&key, &value).is_none() {
+                self.context.count("dropped_unreadable");
+                let text = "deleted a stored entry that this version cannot read: update hopmesh-hub if it was downgraded";
+                self.context
+                    .warn(text.into(), format!("key {:02x?}", &key[..key.len().min(size_of::<u128>())]));
                 self.context.outputs.push_back(Output::Store { key, value: None });
             }
         }
+        self.context.clock.at_start = self.context.mesh_time();
         for session in self.sessions.values_mut() {
             session.detach(&mut self.context);
         }
         self.expire();
     }
 
-    /// Returns `None` if the value is unreadable or no longer needed.
+    /// Returns `None` if the value is unreadable.
     fn restore_value(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         let key = decode(key).ok()?;
         if let Key::Session(serial) | Key::Delivery(_, serial) | Key::Peer(serial) = key {
@@ -64,6 +80,9 @@ impl Broker {
                 let mut record: session::Record = decode(value).ok()?;
                 // The clock may have been set back.
                 record.disconnected = record.disconnected.map(|since| since.min(self.context.now));
+                if let Some(number) = record.will.as_ref().and_then(|will| will.message.will) {
+                    self.context.clock.observe(number, self.context.now);
+                }
                 let owner = self.owners.entry(record.owner.clone()).or_default();
                 owner.sessions.insert(record.client_id.clone(), id);
                 self.sessions.insert(id, Session::new(id, record, true));
@@ -89,14 +108,19 @@ impl Broker {
                 self.handle_interest(self.peers.get(&id)?.id, filter, decode(value).ok()?)
             }
             Key::Retained(topic) => {
-                let is_valid = |entry: &Entry| !entry.is_stale && !system::is_system(topic);
-                let entry = decode(value).ok().filter(is_valid)?;
-                self.context.clock.observe(entry.clock, self.context.now);
-                self.retained.restore(entry);
+                let entry: Entry = decode(value).ok()?;
+                if entry.is_stale || system::is_system(topic) {
+                    self.context.delete_later(key);
+                } else {
+                    self.context.clock.observe(entry.clock, self.context.now);
+                    self.retained.restore(entry);
+                }
             }
+            Key::Presumed(_) => self.retained.restore_presumed(decode(value).ok()?),
+            Key::WallOffset => {}
             Key::Unnumbered(id, _) => {
                 self.context.delete(key);
-                self.peers.get_mut(&id)?.enqueue(decode::<Item>(value).ok()?, &mut self.context);
+                self.peers.get_mut(&id)?.enqueue_unlimited(decode::<Item>(value).ok()?, &mut self.context);
             }
             Key::Queued(id, _) => self.peers.get_mut(&id)?.restore(decode(value).ok()?, &mut self.context),
             Key::Will(id, number) => {

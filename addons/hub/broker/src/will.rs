@@ -1,8 +1,8 @@
 //! Wills. A client's own hub stores its will, and publishes it when the connection ends or when the hub starts again.
 //!
 //! The other hubs hold a copy. If that hub falls silent, each of them *presumes* that its clients are dead, and
-//! publishes their wills to its own subscribers. When the hub is heard again, it has the last word: its retained
-//! messages replace the presumed ones. Subscribers that got a presumed will do not get the real one as well.
+//! publishes their wills to its own subscribers. When the hub is heard again, the presumed retained messages are
+//! withdrawn. Subscribers that got a presumed will do not get the real one as well.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,9 @@ use minicbor::{Decode, Encode};
 use crate::Broker;
 use crate::context::Context;
 use crate::frame::Item;
-use crate::limits::{HEARTBEAT_INTERVAL, OWNER_WILLS_MAX, SECOND, Time, WILL_SILENCE, WILLS_MAX};
+use crate::limits::{
+    HEARTBEAT_INTERVAL, OWNER_WILLS_MAX, SECOND, SESSIONS_MAX, Time, WILL_SILENCE, WILLS_MAX,
+};
 use crate::message::{Content, Message, Source};
 use crate::peer::{Peer, PeerId};
 use crate::retained::Entry;
@@ -48,6 +50,11 @@ impl HeldWills {
         if is_published { &mut self.published } else { &mut self.waiting }.insert(number, will);
     }
 
+    fn has_room(&self, will: &Will) -> bool {
+        self.waiting.len() + self.published.len() < SESSIONS_MAX
+            && self.size + will.message.size() <= WILLS_MAX
+    }
+
     fn remove(&mut self, number: u64) -> Option<Will> {
         let will = self.waiting.remove(&number).or_else(|| self.published.remove(&number))?;
         self.size -= will.message.size();
@@ -81,7 +88,7 @@ impl Broker {
         let Some(number) = will.message.will else { return };
         for peer in self.peers.values_mut() {
             if peer.link.as_mut().is_some_and(|link| link.wills.remove(&number)) {
-                peer.enqueue(Item::WillEnded(number), &mut self.context);
+                peer.enqueue_unlimited(Item::WillEnded(number), &mut self.context);
             }
         }
     }
@@ -92,7 +99,7 @@ impl Broker {
         let wills = self.sessions.values().filter_map(|session| session.record.will.as_ref());
         let wills: Vec<_> = wills.filter(|will| peer.may_receive(&will.message)).collect();
         // The list comes first, so that ended wills make room.
-        peer.enqueue(
+        peer.enqueue_unlimited(
             Item::Wills(wills.iter().filter_map(|will| will.message.will).collect()),
             &mut self.context,
         );
@@ -111,7 +118,7 @@ impl Peer {
                 link.next_heartbeat = context.wake_after(HEARTBEAT_INTERVAL);
             }
             link.wills.insert(number);
-            self.enqueue(Item::Will(will.clone()), context);
+            self.enqueue_unlimited(Item::Will(will.clone()), context);
         }
     }
 }
@@ -123,8 +130,7 @@ impl Broker {
         let Some(number) = will.message.will.filter(|number| !waiting.contains_key(number)) else { return };
         self.release_will(id, number);
         let (peer, context) = self.peer(id);
-        if peer.record.may_publish(&will.message.topic) && peer.wills.size + will.message.size() <= WILLS_MAX
-        {
+        if peer.record.may_publish(&will.message.topic) && peer.wills.has_room(&will) {
             context.store(Key::Will(id, number), (&will, false));
             context.wake_after(WILL_SILENCE);
             peer.wills.insert(number, will, false);
@@ -146,7 +152,7 @@ impl Broker {
     }
 
     /// Handles a message that a peer has published. Returns whether it is a will that our subscribers already have.
-    pub(crate) fn end_will(&mut self, id: PeerId, message: &Message) -> bool {
+    pub(crate) fn note_publication(&mut self, id: PeerId, message: &Message) -> bool {
         let published = &self.peers[&id].wills.published;
         let is_repeated = message.will.is_some_and(|number| published.contains_key(&number));
         let overtaken =
@@ -182,14 +188,15 @@ impl Broker {
         // such as the same client at another hub.
         let own_clock = held.filter(|held| held.origin == record.node).map_or(0, |held| held.clock);
         let clock = record.clock.max(own_clock) + 1;
-        if held.is_some_and(|held| held.clock > clock) {
+        let has_real_will = held.is_some_and(|held| !held.is_presumed && held.message.will == message.will);
+        if has_real_will || held.is_some_and(|held| held.clock > clock) {
             return;
         }
         self.context.count("wills_of_silent_hubs");
         let text = format!("published a will on behalf of {record}, which is silent");
         self.context.inform(text, format!("topic {:?}", message.topic));
         let entry = Entry { is_presumed: true, ..Entry::new(message.clone(), &record.node, clock) };
-        let is_known = held.is_some_and(|held| held.is_presumed && held.message.will == message.will);
+        let is_known = held.is_some_and(|held| held.message.will == message.will);
         if !is_known {
             self.route(&message, Source::Hub);
         }
@@ -199,9 +206,17 @@ impl Broker {
         }
     }
 
-    /// Removes the retained wills that were published for a peer. Its offers bring the real values back.
+    /// Removes the retained wills that were published for a peer, which has now sent its real values. Subscribers get
+    /// those that differ.
     pub(crate) fn withdraw_presumed_wills(&mut self, id: PeerId) {
-        let node = &self.peers[&id].record.node;
-        self.retained.remove_where(|entry| entry.is_presumed && entry.origin == *node, &mut self.context);
+        for will in self.retained.withdraw(&self.peers[&id].record.node, &mut self.context) {
+            let Some(real) = self.retained.get(&will.topic).map(|real| real.message.clone()) else {
+                continue;
+            };
+            self.peers.values_mut().for_each(|peer| peer.offer_later(&real.topic, &mut self.context));
+            if real.payload != will.payload {
+                self.route(&real, Source::Correction);
+            }
+        }
     }
 }

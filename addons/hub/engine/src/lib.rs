@@ -42,7 +42,7 @@ pub trait Engine {
     /// The deadline of [`Output::Wait`] has passed.
     fn handle_timeout(&mut self, now: Instant);
 
-    /// Reports the wall clock, which jumps after a suspend or a correction. This causes no output.
+    /// Reports the wall clock, which jumps after a suspend or a correction.
     fn set_wall_clock(&mut self, _unix: Duration, _now: Instant) {}
 
     /// The next action.
@@ -88,6 +88,16 @@ pub struct Report {
     pub detail: String,
     /// Whether the operator should act, so that `hub status` shows it too.
     pub is_problem: bool,
+    /// The number of occurrences.
+    pub count: u64,
+}
+
+impl Report {
+    /// The report of one occurrence.
+    #[must_use]
+    pub fn new(text: String, detail: String, is_problem: bool) -> Self {
+        Self { text, detail, is_problem, count: 1 }
+    }
 }
 
 /// The inputs of an engine's constructor.

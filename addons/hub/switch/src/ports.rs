@@ -73,7 +73,7 @@ impl Ports {
     }
 
     pub(crate) fn report(&mut self, text: String, detail: String, is_problem: bool) {
-        self.outputs.push_back(Output::Report(Report { text, detail, is_problem }));
+        self.outputs.push_back(Output::Report(Report::new(text, detail, is_problem)));
     }
 
     /// Sends a probe whose ID contains the current time.

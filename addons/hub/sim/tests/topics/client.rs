@@ -27,7 +27,11 @@ pub(crate) fn mesh_with(hubs: usize, seed: u64, settings: Settings) -> Mesh {
 
 /// The number of a hub's reports that contain these words.
 pub(crate) fn reported(mesh: &Mesh, hub: usize, words: &str) -> usize {
-    mesh.reports(hub).iter().filter(|report| report.text.contains(words)).count()
+    mesh.reports(hub)
+        .iter()
+        .filter(|report| report.text.contains(words))
+        .map(|report| report.count as usize)
+        .sum()
 }
 
 /// The retained messages that a new subscriber receives.

@@ -231,3 +231,39 @@ fn the_queue_for_an_unlinked_hub_survives_restarts() {
         mesh.restart(0);
     }
 }
+
+#[test]
+fn a_jump_of_the_wall_clock_does_not_end_a_session_at_the_next_start() {
+    let mesh = &mut mesh(1, 0);
+    mesh.set_clock(0, hub_sim::UNIX + 8 * 3600 * SECOND);
+    let for_an_hour: [&[u8]; _] = [b"\0\x04MQTT\x05\0\0\0\x05\x11\0\0\x0e\x10", &text("s")];
+    let subscriber = Client::open(mesh, 0, &for_an_hour);
+    mesh.close(subscriber.0);
+    for (seconds, sessions) in [(3500, 1), (200, 0)] {
+        mesh.run(SECOND);
+        mesh.power_off(0);
+        mesh.run(seconds * SECOND);
+        mesh.power_on(0);
+        assert_eq!(counter(mesh, 0, "sessions"), sessions);
+    }
+}
+
+#[test]
+fn a_packet_id_is_released_when_its_message_is_no_longer_allowed() {
+    let mesh = &mut mesh(1, 0);
+    let subscriber = Client::connect(mesh, 0, "uid:0", "s").subscribe(mesh, "t");
+    Client::clean(mesh, 0).publish(mesh, "t", "secret", 2);
+    mesh.close(subscriber.0);
+    let denied = Client(mesh.connect(0, "uid:0", Grants::default()));
+    mesh.send(denied.0, packet(0x10, &[b"\0\x04MQTT\x04\0\0\0", &text("s")]));
+    assert_eq!(denied.packets(mesh), [(0x20, vec![1, 0]), (0x62, vec![0, 1])]);
+}
+
+#[test]
+fn an_unreadable_stored_entry_is_reported() {
+    let mesh = &mut mesh(1, 0);
+    mesh.power_off(0);
+    mesh.disk(0).insert("key".into(), "value".into());
+    mesh.power_on(0);
+    assert_eq!(reported(mesh, 0, "cannot read"), 1);
+}

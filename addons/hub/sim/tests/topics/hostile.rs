@@ -97,3 +97,11 @@ fn damaged_input_harms_only_its_sender() {
         assert_eq!(bystander.collect(mesh).pop().as_deref(), Some("honest"), "seed {seed}");
     }
 }
+
+#[test]
+fn a_flood_of_greetings_ends_the_link() {
+    let mesh = &mut mesh(2, 0);
+    let link = mesh.link(0, 1).expect("a new mesh has all links");
+    mesh.send(link, [&b"\0"[..], &b"\x82\0\x82\x01\x01".repeat(100)].concat());
+    assert!(mesh.is_closed(link));
+}

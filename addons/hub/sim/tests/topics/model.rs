@@ -41,7 +41,7 @@ fn run(seeds: Range<u64>) {
 
 struct World {
     mesh: Mesh,
-    /// One for each hub. It publishes, subscribes to `data/#`, and is a member of a group.
+    /// One for each hub. It publishes, subscribes to all topics, and is a member of a group.
     sessions: Vec<Session>,
     model: Model,
 }
@@ -69,8 +69,9 @@ impl World {
         let mut mesh = mesh(HUBS, seed);
         mesh.delay = Duration::from_millis([1, 20, 200][seed as usize % 3]);
         mesh.disk_delay = Duration::from_millis([0, 5, 50, 500][seed as usize % 4]);
-        let sessions =
-            (0..HUBS).map(|hub| Session::new(&mut mesh, hub, &["data/#", "$share/g/jobs"])).collect();
+        let sessions = (0..HUBS)
+            .map(|hub| Session::new(&mut mesh, hub, &["data/#", "state", "$share/g/jobs"]))
+            .collect();
         mesh.run(10 * SECOND);
         Self { mesh, sessions, model: Model::default() }
     }
@@ -179,7 +180,7 @@ impl World {
         assert_eq!(done.len(), self.model.published.get("jobs").map_or(0, Vec::len), "a job is lost");
     }
 
-    /// All hubs have the same value, no later one has replaced it, and each hub keeps it without the others.
+    /// All hubs and their subscribers have the same value, no later one has replaced it, and each hub keeps it without the others.
     fn check_retained(&mut self) {
         let value = self.retained(0);
         let writes = &self.model.writes;
@@ -187,6 +188,8 @@ impl World {
         let is_initial = value == 0 && writes.iter().all(|write| !write.is_acknowledged);
         assert!(is_newest || is_initial, "the outdated value {value} has won");
         for hub in 0..HUBS {
+            let last = self.sessions[hub].received("state").pop().unwrap_or_default();
+            assert_eq!(last.len(), value, "the subscriber at hub {hub}");
             self.mesh.crash(hub);
             self.mesh.run(3600 * SECOND);
             assert_eq!(self.retained(hub), value, "hub {hub}");

@@ -62,3 +62,16 @@ fn the_later_value_of_an_old_hub_wins_although_its_clock_is_behind() {
     mesh.send(link, &b"\x18\x64\x82\x03\x82\x02\x82\0\x82\x85\x61t\x45later\x40\x01\xf5\x18\x64"[..]);
     assert_eq!(fetch(mesh, 0), ["later"]);
 }
+
+#[test]
+fn a_jump_of_the_mesh_clock_does_not_renew_the_value_of_an_old_hub() {
+    let mesh = &mut mesh(1, 0);
+    Client::clean(mesh, 0).retain(mesh, "t", "lock");
+    mesh.set_clock(0, hub_sim::UNIX + 86_400 * SECOND);
+    mesh.set_clock(0, hub_sim::UNIX);
+    let link = link(mesh);
+    // The clock reads 100 s, and the value is from 0 s.
+    let scanned = b"\x1a\x05\xf5\xe1\0\x82\x03\x82\x02\x82\x01\x82\x85\x61t\x46unlock\x40\x01\xf5\0";
+    mesh.send(link, &scanned[..]);
+    assert_eq!(fetch(mesh, 0), ["lock"]);
+}

@@ -117,3 +117,10 @@ fn a_login_needs_a_whole_connect_of_limited_size() {
         assert_eq!(Login::parse(start).err(), Some(NotMqtt));
     }
 }
+
+#[test]
+fn mqtt_5_allows_a_password_without_a_user_name() {
+    let mesh = &mut mesh(1, 0);
+    let client = Client::open(mesh, 0, &[b"\0\x04MQTT\x05\x42\0\0\0\0\0", &text("token")]);
+    assert!(!mesh.is_closed(client.0));
+}

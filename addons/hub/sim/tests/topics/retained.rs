@@ -146,3 +146,44 @@ fn lists_retained_topics_and_the_filters_of_all_hubs() {
         assert_eq!(broker.topics("#", &Grants::default()), []);
     });
 }
+
+#[test]
+fn a_late_queue_of_values_ends_with_the_newest_one() {
+    for (newest, expected) in [(None, &["3", "1", "2", "3"][..]), (Some(""), &["3", "", "1", "2", "3", ""])] {
+        let mesh = &mut mesh(3, 0);
+        let subscriber = Client::clean(mesh, 2).subscribe(mesh, "t");
+        mesh.cut(0, 2);
+        ["1", "2", "3"].iter().for_each(|value| Client::clean(mesh, 0).retain(mesh, "t", value));
+        mesh.run(11 * SECOND);
+        newest.iter().for_each(|value| Client::clean(mesh, 1).retain(mesh, "t", value));
+        mesh.run(SECOND);
+        mesh.heal();
+        assert_eq!(subscriber.collect(mesh), expected);
+    }
+}
+
+#[test]
+fn a_value_returns_from_its_origin_when_its_supplier_loses_the_topic() {
+    let mesh = &mut mesh(3, 0);
+    mesh.cut(0, 2);
+    Client::clean(mesh, 0).retain(mesh, "t", "valid");
+    mesh.run(11 * SECOND);
+    mesh.heal();
+    mesh.run(SECOND);
+    mesh.set_grants(1, &Grants::default());
+    assert_eq!(fetch(mesh, 2), ["valid"]);
+}
+
+#[test]
+fn an_owner_at_its_quota_does_not_erase_the_deletions_of_others() {
+    let mesh = &mut mesh(2, 0);
+    Client::clean(mesh, 0).retain(mesh, "door", "unlock");
+    mesh.run(SECOND);
+    mesh.cut(0, 1);
+    Client::clean(mesh, 0).retain(mesh, "door", "");
+    let greedy = Client::connect(mesh, 0, "uid:1", "");
+    (0..14).for_each(|number| greedy.retain(mesh, &format!("${number}"), &"x".repeat(1_000_000)));
+    mesh.heal();
+    mesh.run(5 * SECOND);
+    assert_eq!(fetch(mesh, 0), NOTHING);
+}

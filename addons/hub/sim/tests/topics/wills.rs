@@ -1,6 +1,8 @@
 //! Wills of clients that die together with their hub.
 
-use super::client::{Client, NOTHING, SECOND, fetch, mesh, packet};
+use hub_engine::{Action, Grants};
+
+use super::client::{Client, NOTHING, SECOND, fetch, mesh, packet, text};
 
 const RETAINED_QOS_1: u8 = 3;
 
@@ -95,6 +97,57 @@ fn a_will_does_not_replace_the_state_of_a_client_that_has_moved_to_another_hub()
     let watcher = Client::clean(mesh, 1).subscribe(mesh, "state");
     mesh.run(120 * SECOND);
     assert_eq!(watcher.collect(mesh), ["online"]);
+    mesh.power_on(0);
+    mesh.heal();
+    assert_eq!(watcher.collect(mesh), NOTHING);
+    (0..2).for_each(|hub| assert_eq!(fetch(mesh, hub), ["online"]));
+}
+
+#[test]
+fn a_will_beats_its_clients_last_value_even_with_qos_0() {
+    let mesh = &mut mesh(2, 0);
+    let sensor = Client::with_will(mesh, 0, "state", "offline", RETAINED_QOS_1);
+    mesh.run(100 * SECOND);
+    mesh.send(sensor.0, packet(0x31, &[&text("state"), b"online"]));
+    mesh.run(SECOND / 10);
+    mesh.crash(0);
+    mesh.heal();
+    (0..2).for_each(|hub| assert_eq!(fetch(mesh, hub), ["offline"]));
+}
+
+#[test]
+fn a_withdrawn_will_uncovers_the_value_that_it_has_hidden() {
+    for value in ["newer", ""] {
+        let mesh = &mut mesh(2, 0);
+        mesh.set_grants(0, &Grants(vec![(Action::Publish, "#".into())]));
+        let sensor = Client::with_will(mesh, 0, "state", "offline", RETAINED_QOS_1);
+        if !value.is_empty() {
+            sensor.retain(mesh, "state", "older");
+            mesh.run(SECOND);
+            Client::clean(mesh, 1).retain(mesh, "state", value);
+        }
+        mesh.run(30 * SECOND);
+        mesh.cut(0, 1);
+        mesh.run(70 * SECOND);
+        mesh.crash(1);
+        mesh.run(5 * SECOND);
+        let watcher = Client::clean(mesh, 1).subscribe(mesh, "state");
+        mesh.heal();
+        assert_eq!(watcher.collect(mesh), ["offline", value]);
+    }
+}
+
+#[test]
+fn a_will_that_has_come_via_a_third_hub_is_not_published_again() {
+    let mesh = &mut mesh(3, 0);
+    let watcher = Client::clean(mesh, 1).subscribe(mesh, "state");
+    let sensor = Client::with_will(mesh, 0, "state", "offline", RETAINED_QOS_1);
+    mesh.run(SECOND);
+    mesh.cut(0, 1);
+    mesh.close(sensor.0);
+    mesh.run(100 * SECOND);
+    mesh.heal();
+    assert_eq!(watcher.collect(mesh), ["offline"]);
 }
 
 #[test]
