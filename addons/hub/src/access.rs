@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use anyhow::Result;
 use bytes::{Buf, BufMut};
-use hub_engine::{Action, Grants};
+use hub_engine::{Action, DEVICE, Grants};
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, socket_with};
 use sdk::{GrantCache, Node};
 use tokio::net::TcpStream;
@@ -44,7 +44,7 @@ impl Subject {
 
 /// The [`Subject::owner`] of a device.
 pub(crate) fn device_owner(name: &str) -> String {
-    format!("device:{name}")
+    format!("{DEVICE}{name}")
 }
 
 pub(crate) struct Access {

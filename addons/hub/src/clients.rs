@@ -59,6 +59,10 @@ pub(crate) enum Refusal {
     TooLarge,
     #[error("too many devices are logging in at once: they will try again")]
     Logins,
+    #[error("it has not logged in within 15 s: check its connection to the LAN")]
+    Silent,
+    #[error("it has sent no user name: enter the settings from `hopmesh hub device add NAME`")]
+    NoUserName,
     #[error(
         "the TLS handshake has failed: give the device the certificate from `hopmesh hub device add NAME`"
     )]
@@ -82,6 +86,8 @@ impl Refusal {
                 | Self::Token
                 | Self::Origin
                 | Self::Logins
+                | Self::Silent
+                | Self::NoUserName
                 | Self::Tls
                 | Self::NotMqtt
                 | Self::UnknownDevice
@@ -232,13 +238,9 @@ impl Clients {
 
     /// Counts and logs a refusal. A stranger must not be able to choose `client`.
     pub(crate) fn refuse(&self, refusal: Refusal, client: &str, detail: String) {
-        self.count(refusal);
+        *self.refusals.borrow_mut().entry(refusal).or_default() += 1;
         let text = format!("refused {client}: {refusal}");
         self.reports.add(Report::new(text, detail, !refusal.is_anonymous()));
-    }
-
-    pub(crate) fn count(&self, refusal: Refusal) {
-        *self.refusals.borrow_mut().entry(refusal).or_default() += 1;
     }
 }
 

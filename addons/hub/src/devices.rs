@@ -13,6 +13,11 @@ use tokio::sync::watch;
 use crate::file;
 use crate::limits::{DEVICE_FILTERS_MAX, DEVICES_MAX, NAME_MAX, PASSWORD_ITERATIONS};
 
+/// The topics of a new device without rules: the layouts of ESPHome, Tasmota, Shelly and Home Assistant's discovery.
+const DEFAULT_PUBLISH: [&str; 5] =
+    ["NAME/#", "tele/NAME/#", "stat/NAME/#", "shellies/NAME/#", "homeassistant/+/NAME/#"];
+const DEFAULT_SUBSCRIBE: [&str; 4] = ["NAME/#", "cmnd/NAME/#", "shellies/NAME/#", "homeassistant/status"];
+
 pub(crate) struct Devices {
     path: PathBuf,
     all: watch::Sender<BTreeMap<String, Device>>,
@@ -60,7 +65,7 @@ impl Devices {
         self.all.subscribe()
     }
 
-    /// Adds a device, or changes it. Without any filter, it keeps its topics or gets those with its name. Returns its
+    /// Adds a device, or changes it. It keeps the topics that `rules` leaves out. Returns its
     /// rules, and its password if that is a new random one.
     pub(crate) fn add(
         &self,
@@ -138,11 +143,17 @@ impl Rules {
             self.publish.len() + self.subscribe.len() <= DEVICE_FILTERS_MAX,
             "a device has at most {DEVICE_FILTERS_MAX} filters: use wildcards"
         );
-        if self.publish.is_empty() && self.subscribe.is_empty() {
-            // The layouts of ESPHome, of Tasmota and Shelly, and of Home Assistant's discovery.
-            let own = vec![format!("{name}/#"), format!("+/{name}/#"), format!("homeassistant/+/{name}/#")];
-            self.publish = earlier.map_or_else(|| own.clone(), |rules| rules.publish.clone());
-            self.subscribe = earlier.map_or(own, |rules| rules.subscribe.clone());
+        if let Some(earlier) = earlier {
+            for (given, kept) in
+                [(&mut self.publish, &earlier.publish), (&mut self.subscribe, &earlier.subscribe)]
+            {
+                if given.is_empty() {
+                    given.clone_from(kept);
+                }
+            }
+        } else if self.publish.is_empty() && self.subscribe.is_empty() {
+            self.publish = DEFAULT_PUBLISH.map(|filter| filter.replace("NAME", name)).into();
+            self.subscribe = DEFAULT_SUBSCRIBE.map(|filter| filter.replace("NAME", name)).into();
         }
         self.needs_tls |= earlier.is_some_and(|rules| rules.needs_tls);
         Ok(self)
@@ -170,12 +181,13 @@ mod tests {
         let (rules, password) = devices.add("plug", with_tls, Password::Unchanged).unwrap();
         let password = password.unwrap();
         assert!(rules.grants().allows(Action::Publish, "tele/plug/power"));
+        assert!(!rules.grants().allows(Action::Publish, "zigbee2mqtt/plug/set"));
         assert!(!rules.grants().allows(Action::Subscribe, "tele/door/code"));
 
         let narrow = Rules { publish: vec!["a".into()], ..Rules::default() };
         assert_eq!(devices.add("plug", narrow.clone(), Password::Unchanged).unwrap().1, None);
         let stored = Devices::open(&path).unwrap().watch().borrow()["plug"].clone();
-        assert_eq!(stored.rules, Rules { needs_tls: true, ..narrow });
+        assert_eq!(stored.rules, Rules { publish: narrow.publish, ..rules });
         assert!(stored.has_password(password.as_bytes()) && !stored.has_password(b""));
         assert!(!std::fs::read_to_string(&path).unwrap().contains(&password));
 

@@ -5,7 +5,7 @@
 mod authority;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -18,8 +18,9 @@ use sdk::Quota;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::oneshot;
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
 use self::authority::Authority;
@@ -32,6 +33,9 @@ use crate::limits::{
 use crate::reports::Reports;
 use crate::settings::Settings;
 
+/// The name in the log for a connection that has not named a known device.
+const STRANGER: &str = "a client on the LAN";
+
 pub(crate) struct Lan {
     pub(crate) devices: Devices,
     settings: Settings,
@@ -42,6 +46,8 @@ pub(crate) struct Lan {
     listeners: RefCell<BTreeMap<Listener, JoinSet<()>>>,
     /// The connections that have not logged in yet, by source.
     logins: Quota<IpAddr>,
+    /// The same connections, oldest first. Dropping a sender ends its connection.
+    waiting: RefCell<VecDeque<oneshot::Sender<()>>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -78,7 +84,8 @@ impl Lan {
             clients,
             reports,
             listeners: RefCell::default(),
-            logins: Quota::with_total(SOURCE_LOGINS_MAX, LOGINS_MAX),
+            logins: Quota::new(SOURCE_LOGINS_MAX),
+            waiting: RefCell::default(),
         })
     }
 
@@ -158,12 +165,15 @@ impl Lan {
 
     async fn accept(&self, stream: TcpStream, tls: Option<&TlsAcceptor>) {
         let Ok(source) = clients::keep_alive(&stream).and_then(|()| stream.peer_addr()) else { return };
-        let Some(permit) = self.logins.acquire(source.ip()) else {
-            return self.clients.count(Refusal::Logins);
+        let refuse = |refusal| self.clients.refuse(refusal, STRANGER, format!("from {}", source.ip()));
+        let Some(permit) = self.logins.acquire(source.ip()) else { return refuse(Refusal::Logins) };
+        let admitted = tokio::select! {
+            admitted = self.log_in(stream, tls, source.ip()) => admitted,
+            () = self.displaced() => return refuse(Refusal::Logins),
+            () = sleep(LOGIN_TIMEOUT) => return refuse(Refusal::Silent),
         };
-        let admitted = timeout(LOGIN_TIMEOUT, self.log_in(stream, tls, source.ip())).await;
         drop(permit);
-        let Ok(Some(Admitted { name, device, stream, read })) = admitted else { return };
+        let Some(Admitted { name, device, stream, read }) = admitted else { return };
 
         let subject = Subject::Device { name: name.clone(), grants: device.rules.grants() };
         let Some(_permit) = self.clients.acquire(&subject) else { return };
@@ -175,8 +185,22 @@ impl Lan {
         }
     }
 
+    /// Returns when [`LOGINS_MAX`] newer connections wait, so that idle strangers cannot keep devices out.
+    async fn displaced(&self) {
+        let (sender, dropped) = oneshot::channel();
+        {
+            let mut waiting = self.waiting.borrow_mut();
+            waiting.retain(|sender| !sender.is_closed());
+            if waiting.len() >= LOGINS_MAX {
+                waiting.pop_front();
+            }
+            waiting.push_back(sender);
+        }
+        let _never_sent = dropped.await;
+    }
+
     async fn log_in(&self, stream: TcpStream, tls: Option<&TlsAcceptor>, source: IpAddr) -> Option<Admitted> {
-        let refuse = |refusal| self.clients.refuse(refusal, "a client on the LAN", format!("from {source}"));
+        let refuse = |refusal| self.clients.refuse(refusal, STRANGER, format!("from {source}"));
         let mut stream: Box<dyn Stream> = match tls {
             Some(tls) => Box::new(tls.accept(stream).await.inspect_err(|_| refuse(Refusal::Tls)).ok()?),
             None => Box::new(stream),
@@ -191,9 +215,10 @@ impl Lan {
         let Login { name, password, refusal: connack } = login;
         match self.authenticate(&name, password, tls.is_some()).await {
             Ok(device) => return Some(Admitted { name, device, stream, read }),
+            Err(Refusal::UnknownDevice) if name.is_empty() => refuse(Refusal::NoUserName),
             Err(Refusal::UnknownDevice) => {
                 let detail = format!("{:?} from {source}", &name[..name.floor_char_boundary(NAME_MAX)]);
-                self.clients.refuse(Refusal::UnknownDevice, "a client on the LAN", detail);
+                self.clients.refuse(Refusal::UnknownDevice, STRANGER, detail);
             }
             Err(refusal) => {
                 self.clients.refuse(refusal, &format!("the device {name}"), format!("from {source}"))

@@ -35,6 +35,14 @@ pub(crate) const GRANTS_RETRY: Duration = Duration::from_secs(1);
 
 /// Bytes of a store's cache. The engines hold their state in memory, so it needs only the pages that change.
 pub(crate) const STORE_CACHE: usize = 4 << 20;
+/// A message takes up to this multiple of its size on disk, because pages are at least half full.
+pub(crate) const STORE_OVERHEAD: usize = 2;
+/// Bytes of the disk that queues leave free. A commit of scattered changes writes this much before it frees any page.
+pub(crate) const DISK_RESERVE: u64 = 4 << 20;
+/// A store is compacted when it takes this multiple of its content, and the reserve. It then has little to move.
+pub(crate) const COMPACTION_RATIO: u64 = 8;
+/// Time after which a hub that still waits for its node says so. A running node answers at once.
+pub(crate) const NODE_PATIENCE: Duration = Duration::from_secs(5);
 /// Interval at which absent hubs are compared with the members. A hub is forgotten when it is missing twice, which a
 /// daemon that is still loading its state cannot cause.
 pub(crate) const MEMBER_CHECK_INTERVAL: Duration = Duration::from_secs(600);
@@ -58,9 +66,9 @@ pub(crate) const PASSWORD_ITERATIONS: NonZeroU32 = NonZeroU32::new(10_000).expec
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay of the answer to a wrong name or password.
 pub(crate) const LOGIN_PENALTY: Duration = Duration::from_secs(1);
-/// Connections from one address that have not logged in. Several devices may be behind one router.
-pub(crate) const SOURCE_LOGINS_MAX: usize = 8;
-/// Connections that have not logged in. Each holds at most 16 KiB and the buffers of TLS.
+/// Connections from one address that have not logged in. A house full of devices may be behind one router.
+pub(crate) const SOURCE_LOGINS_MAX: usize = 64;
+/// Connections that have not logged in. Each holds at most 16 KiB and the buffers of TLS. The oldest makes room.
 pub(crate) const LOGINS_MAX: usize = 512;
 /// Interval at which the listeners for devices follow the machine's addresses. Devices retry less often.
 pub(crate) const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);

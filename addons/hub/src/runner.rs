@@ -97,7 +97,7 @@ impl<E: Engine> Runner<E> {
     pub(crate) async fn stop(&self) -> Result<()> {
         let changes = self.state.borrow_mut().commits.start();
         self.state.borrow_mut().commits.sync();
-        self.store.commit(changes).await
+        self.store.commit(changes).await.map(drop)
     }
 
     /// Passes messages between a socket and the engine until either closes.
@@ -199,8 +199,9 @@ impl<E: Engine> Runner<E> {
     async fn commit(&self) -> Result<()> {
         let changes = self.state.borrow_mut().commits.start();
         self.committed.notify_waiters();
-        self.store.commit(changes).await?;
+        let room = self.store.commit(changes).await?;
         let state = &mut *self.state.borrow_mut();
+        state.engine.set_disk_room(room);
         state.outputs = state.commits.finish();
         state.apply_outputs();
         self.committed.notify_waiters();

@@ -4,9 +4,10 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::rc::Rc;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use hub_broker::Broker;
 use hub_switch::Switch;
+use sdk::control::Caller;
 use sdk::{GrantCache, Node, Notifier, Options, Peers, Socket};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
@@ -14,7 +15,7 @@ use tokio::task::spawn_local;
 use crate::access::Access;
 use crate::clients::Clients;
 use crate::lan::Lan;
-use crate::limits::LINK_PORT;
+use crate::limits::{LINK_PORT, NODE_PATIENCE};
 use crate::links::Links;
 use crate::names::Names;
 use crate::reports::Reports;
@@ -43,7 +44,11 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
         let mqtt = bind_loopback(settings.mqtt_port, "MQTT")?;
         let websocket = bind_loopback(settings.websocket_port, "WEBSOCKET")?;
         Notifier::from_environment().ready("listening");
-        let hub = opened.insert(Rc::new(Hub::open(options, settings).await?));
+        let node = tokio::select! {
+            node = Node::connect(options) => node?,
+            never = explain_waiting(&control) => never,
+        };
+        let hub = opened.insert(Rc::new(Hub::open(options, settings, node).await?));
         hub.listen(mqtt, websocket);
         hub.serve(options, &control).await
     };
@@ -56,9 +61,8 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
 }
 
 impl Hub {
-    async fn open(options: &Options, settings: Settings) -> Result<Self> {
+    async fn open(options: &Options, settings: Settings, node: Node) -> Result<Self> {
         let directory = options.create_directory(PROGRAM)?;
-        let node = Node::connect(options).await?;
         let access = Rc::new(Access { cache: GrantCache::new(node.clone()), node: node.clone() });
         let reports = Rc::new(Reports::default());
         let broker = |start, now| Broker::new(start, settings.broker(), now);
@@ -117,6 +121,17 @@ impl Hub {
         }
         spawn_local(sdk::listen_on_mesh(self.access.node.clone(), port, serve));
     }
+}
+
+/// Answers commands while the node is not running.
+async fn explain_waiting(control: &Socket) -> ! {
+    tokio::time::sleep(NODE_PATIENCE).await;
+    let answer = async |_: commands::Request, mut caller: Caller| {
+        caller
+            .reply::<()>(Err(anyhow!("the hub is waiting for the node: start that with `hopmesh up`")))
+            .await;
+    };
+    sdk::control::serve(control, answer).await
 }
 
 fn bind_loopback(port: u16, setting: &str) -> Result<Vec<TcpListener>> {

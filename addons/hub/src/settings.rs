@@ -6,6 +6,7 @@ use clap::value_parser;
 use hub_engine::PACKET_MAX;
 
 use crate::clients::parse_origin;
+use crate::limits::STORE_OVERHEAD;
 
 /// The lowest setting for either size, in bytes. A lower number has probably lost its unit.
 const SIZE_MIN: usize = 1 << 10;
@@ -27,10 +28,10 @@ pub(crate) struct Settings {
     /// Origin of web pages that may connect, besides those from localhost
     #[arg(long = "origin", env = "HOPMESH_HUB_ORIGINS", value_name = "URL", value_delimiter = ',', value_parser = parse_origin)]
     pub(crate) origins: Vec<String>,
-    /// Largest MQTT message from a client, up to 10M [default: 4M]
+    /// Largest MQTT message from a client, with its topic, up to 10M [default: 4M]
     #[arg(long, env = "HOPMESH_HUB_SIZE_LIMIT", value_name = "SIZE", value_parser = parse_size_limit)]
     size_limit: Option<usize>,
-    /// Room for the MQTT messages that wait for their subscribers, on disk and in memory [default: 256M]
+    /// Disk space for the MQTT messages that wait for subscribers; they also take half as much memory [default: 512M]
     #[arg(long, env = "HOPMESH_HUB_DISK_LIMIT", value_name = "SIZE", value_parser = parse_size)]
     disk_limit: Option<usize>,
 }
@@ -40,7 +41,7 @@ impl Settings {
         let default = hub_broker::Settings::default();
         hub_broker::Settings {
             size_limit: self.size_limit.unwrap_or(default.size_limit),
-            disk_limit: self.disk_limit.unwrap_or(default.disk_limit),
+            disk_limit: self.disk_limit.map_or(default.disk_limit, |limit| limit / STORE_OVERHEAD),
         }
     }
 }

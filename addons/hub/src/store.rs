@@ -2,21 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use hub_engine::Changes;
-use redb::{Database, ReadableTable, TableDefinition};
+use redb::{CompactionMode, Database, ReadableTable, TableDefinition};
 use sdk::durable;
 use tokio::sync::oneshot;
 
 use crate::journal;
-use crate::limits::STORE_CACHE;
+use crate::limits::{COMPACTION_RATIO, DISK_RESERVE, STORE_CACHE, STORE_OVERHEAD};
 
 const TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("entries");
+/// The unit of `st_blocks`, in bytes.
+const BLOCK: u64 = 512;
 
 /// The content of a store.
 pub(crate) type Entries = BTreeMap<Bytes, Bytes>;
@@ -24,7 +26,17 @@ pub(crate) type Entries = BTreeMap<Bytes, Bytes>;
 pub(crate) struct Store {
     path: PathBuf,
     /// The runner waits for each commit before it starts the next one, so this queue stays short.
-    commits: mpsc::Sender<(Changes, oneshot::Sender<Result<(), redb::Error>>)>,
+    commits: mpsc::Sender<(Changes, oneshot::Sender<Result<usize, redb::Error>>)>,
+}
+
+/// The state of the thread that commits.
+struct Writer {
+    database: Database,
+    path: PathBuf,
+    /// The size of all keys and values, in bytes.
+    content: u64,
+    /// The bytes that the file took after its last compaction. Another one would gain nothing.
+    compacted: u64,
 }
 
 impl Store {
@@ -37,10 +49,12 @@ impl Store {
         journal::remove(&journal)?;
 
         let (commits, queue) = mpsc::channel();
+        let content = entries.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
+        let mut writer = Writer { database, path: path.clone(), content, compacted: 0 };
         let store = Self { path, commits };
-        let writer = move || {
+        let write = move || {
             for (changes, done) in queue {
-                let result = write(&database, &changes);
+                let result = writer.commit(&changes);
                 let has_failed = result.is_err();
                 let _cancelled = done.send(result);
                 // A later commit would lack the changes that it builds on.
@@ -49,12 +63,13 @@ impl Store {
                 }
             }
         };
-        std::thread::Builder::new().name(name.into()).spawn(writer)?;
+        std::thread::Builder::new().name(name.into()).spawn(write)?;
         Ok((store, entries))
     }
 
-    /// Starts an atomic commit. When the future has succeeded, the changes survive a power failure.
-    pub(crate) fn commit(&self, changes: Changes) -> impl Future<Output = Result<()>> {
+    /// Starts an atomic commit. When the future has succeeded, the changes survive a power failure. It returns
+    /// the bytes of further messages for which the disk has room.
+    pub(crate) fn commit(&self, changes: Changes) -> impl Future<Output = Result<usize>> {
         let (done, result) = oneshot::channel();
         let _failed_earlier = self.commits.send((changes, done));
         async { result.await.context("the store has failed")?.map_err(|error| explain(&self.path, &error)) }
@@ -90,17 +105,42 @@ fn load(path: &Path, imported: Entries) -> Result<(Database, Entries), redb::Err
     Ok((database, entries))
 }
 
-fn write(database: &Database, changes: &Changes) -> Result<(), redb::Error> {
-    let transaction = database.begin_write()?;
-    let mut table = transaction.open_table(TABLE)?;
-    for (key, value) in changes {
-        match value {
-            Some(value) => table.insert(&key[..], &value[..])?,
-            None => table.remove(&key[..])?,
-        };
+impl Writer {
+    fn commit(&mut self, changes: &Changes) -> Result<usize, redb::Error> {
+        let transaction = self.database.begin_write()?;
+        let mut table = transaction.open_table(TABLE)?;
+        for (key, value) in changes {
+            let size = |value: &[u8]| (key.len() + value.len()) as u64;
+            let replaced = match value {
+                Some(value) => table.insert(&key[..], &value[..])?,
+                None => table.remove(&key[..])?,
+            };
+            self.content += value.as_deref().map_or(0, size);
+            self.content -= replaced.map_or(0, |replaced| size(replaced.value()));
+        }
+        drop(table);
+        transaction.commit()?;
+        self.compact()?;
+        Ok(self.room())
     }
-    drop(table);
-    Ok(transaction.commit()?)
+
+    /// Gives the space of a drained queue back to the file system.
+    fn compact(&mut self) -> Result<(), redb::Error> {
+        let allocated = || std::fs::metadata(&self.path).map(|file| file.blocks() * BLOCK);
+        let before = allocated()?;
+        if before > DISK_RESERVE + COMPACTION_RATIO * self.content && before != self.compacted {
+            self.database.compact(CompactionMode::Balanced)?;
+            self.compacted = allocated()?;
+        }
+        Ok(())
+    }
+
+    /// Queues stop growing before the disk is full, because the deletions that drain them need space too.
+    fn room(&self) -> usize {
+        let Ok(disk) = rustix::fs::statvfs(&self.path) else { return usize::MAX };
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(DISK_RESERVE);
+        usize::try_from(free).unwrap_or(usize::MAX) / STORE_OVERHEAD
+    }
 }
 
 fn explain(path: &Path, error: &redb::Error) -> anyhow::Error {
@@ -144,6 +184,19 @@ mod tests {
         drop(store.commit([("a".into(), Some("1".into())), ("b".into(), Some("1".into()))].into()));
         store.commit([("a".into(), None)].into()).await.unwrap();
         assert_eq!(after_crash(directory.path(), |_| ()).unwrap(), [("b".into(), "1".into())].into());
+    }
+
+    #[tokio::test]
+    async fn the_file_shrinks_when_its_content_is_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let (store, _) = Store::open(directory.path(), "topics").unwrap();
+        let allocated = || fs::metadata(&store.path).unwrap().blocks() * BLOCK;
+        let keys = || (0..200).map(|number| Bytes::from(number.to_string()));
+        store.commit(keys().map(|key| (key, Some(vec![1; 100_000].into()))).collect()).await.unwrap();
+        store.commit([("last".into(), Some(vec![1; 100_000].into()))].into()).await.unwrap();
+        assert!(allocated() > 20_000_000);
+        store.commit(keys().map(|key| (key, None)).collect()).await.unwrap();
+        assert!(allocated() < DISK_RESERVE, "{}", allocated());
     }
 
     #[test]

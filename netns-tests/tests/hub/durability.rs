@@ -74,3 +74,25 @@ fn a_message_is_not_acknowledged_if_the_disk_fails() {
     let _hub = Hub::start(&a);
     assert_eq!(shell(&a, "exec mosquitto_sub -c -i logger -q 1 -t meter -C 1"), "stored\n");
 }
+
+#[test]
+fn a_small_disk_limits_the_queues_and_lets_them_drain() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    a.up();
+    // The arguments are `hopmesh --state-dir DIRECTORY …`.
+    const MOUNT: &str =
+        r#"mkdir -p "$2/hub" && mount -t tmpfs -o size=8m,mode=700 none "$2/hub" && exec "$0" "$@""#;
+    let hub = AddOn::start(&a, &["unshare", "--mount", "sh", "-c", MOUNT], &["hub", "run"]);
+    let session = "mosquitto_sub -c -i logger -q 1 -t bulk -F %l";
+    shell(&a, &format!("{session} -E"));
+    for _ in 0..2 {
+        let dropped = || a.json(&["hub", "status"])["topics"]["dropped_disk_limit"].as_u64().unwrap_or(0);
+        let before = dropped();
+        shell(&a, "head -c 17000 /dev/zero | mosquitto_pub -t bulk -q 1 -s --repeat 600");
+        let kept = 600 - (dropped() - before);
+        assert!((20..500).contains(&kept), "{kept}");
+        assert_eq!(shell(&a, &format!("exec {session} -C {kept}")).lines().count() as u64, kept);
+    }
+    assert!(hub.process.stderr().contains("free disk space"));
+}

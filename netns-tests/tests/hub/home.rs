@@ -11,6 +11,11 @@ use super::mosquitto::{payloads, python, shell, subscribe};
 /// The private address of the hub's machine.
 const HOST: &str = "192.168.9.1";
 
+const IDLE_STRANGERS: &str = "import socket, sys, time
+idle = [socket.create_connection((sys.argv[1], 1883), source_address=(f'192.168.9.{10 + n % 10}', 0)) for n in range(600)]
+print('connected')
+time.sleep(600)";
+
 /// A machine that shares a private subnet with the hub's.
 fn device(lab: &Lab, name: &str, hub: &Machine) -> Machine {
     let device = lab.machine(name);
@@ -52,6 +57,10 @@ fn a_device_needs_its_password_and_stays_within_its_topics() {
         let refusal = publish(&plug, &format!("{wrong} -t tele/plug/forged"));
         assert!(refusal.to_lowercase().contains("bad user name or password"), "{refusal}");
     }
+    // More strangers than may wait at once.
+    plug.ip(&(10..20).map(|host| format!("addr add 192.168.9.{host}/24 dev eth0\n")).collect::<String>());
+    let idle = plug.start(&["/usr/bin/python3", "-uc", IDLE_STRANGERS, HOST]);
+    assert!(idle.wait_stdout(DEADLINE, |text| text.find("connected")).is_some(), "{}", idle.stderr());
     await_problem(&hub, "refused the device plug: the password is wrong");
     assert!(publish(&plug, &format!("{login} -V 5 -t door/open")).contains("Not authorized"));
     for version in ["31", "311", "5"] {

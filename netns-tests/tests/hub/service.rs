@@ -67,6 +67,18 @@ fn mistakes_get_an_error_with_the_solution() {
 }
 
 #[test]
+fn a_hub_says_that_it_waits_for_its_node() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    a.up();
+    drop(a.stop());
+    let _hub = a.launch(&[], &["hub", "run"], None);
+    wait_until("the hub answers", 2 * DEADLINE, || {
+        a.launch(&[], &["hub", "status"], None).done(2 * DEADLINE).stderr.find("waiting for the node")
+    });
+}
+
+#[test]
 fn hubs_follow_a_restart_of_the_daemon_and_a_new_mesh_address() {
     let lab = Lab::new();
     let (a, up, b, _) = lab.pair();

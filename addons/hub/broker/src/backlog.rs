@@ -11,12 +11,15 @@ use hub_engine::{ConnectionId, Output};
 
 use crate::context::Context;
 use crate::limits::{
-    DELAY_RESET_INTERVAL, QUEUE_MAX, QUEUE_PAUSE, QUEUE_RESERVE, QUEUE_RESUME, QUEUE_SHARE, Time,
+    DELAY_RESET_INTERVAL, OWNER_QUEUES_SHARE, QUEUE_MAX, QUEUE_PAUSE, QUEUE_RESERVE, QUEUE_RESUME,
+    QUEUE_SHARE, Time,
 };
 
 #[derive(Default)]
 pub(crate) struct Backlog {
     size: usize,
+    /// The owner, if this is the queue of a session.
+    owner: Option<String>,
     state: State,
     /// The time for which only this queue has delayed other receivers.
     delay: Time,
@@ -37,10 +40,18 @@ enum State {
 }
 
 impl Backlog {
+    pub(crate) fn of(owner: &str) -> Self {
+        Self { owner: Some(owner.into()), ..Self::default() }
+    }
+
     /// Whether a message of this size fits within the limit for all queues.
     pub(crate) fn fits(&self, size: usize, context: &Context) -> bool {
-        let free = context.settings.disk_limit.saturating_sub(context.queued);
-        size <= free && self.size <= free.saturating_mul(QUEUE_SHARE)
+        let limit = context.settings.disk_limit.min(context.disk_room.unwrap_or(usize::MAX));
+        let free = limit.saturating_sub(context.queued);
+        let owned = self.owner.as_ref().and_then(|owner| context.owner_queued.get(owner)).unwrap_or(&0);
+        size <= free
+            && self.size <= free.saturating_mul(QUEUE_SHARE)
+            && *owned <= free.saturating_mul(OWNER_QUEUES_SHARE)
     }
 
     /// Whether the queue takes only messages that are stored.
@@ -60,6 +71,11 @@ impl Backlog {
     pub(crate) fn add(&mut self, size: usize, context: &mut Context) {
         self.size += size;
         context.queued += size;
+        if let Some(owned) = self.owner.as_ref().and_then(|owner| context.owner_queued.get_mut(owner)) {
+            *owned += size;
+        } else {
+            context.owner_queued.extend(self.owner.clone().zip(Some(size)));
+        }
     }
 
     /// Pauses the current publisher if the queue for `receiver` is long.
@@ -95,6 +111,9 @@ impl Backlog {
     pub(crate) fn remove(&mut self, size: usize, context: &mut Context) {
         self.size -= size;
         context.queued -= size;
+        if let Some(owned) = self.owner.as_ref().and_then(|owner| context.owner_queued.get_mut(owner)) {
+            *owned -= size;
+        }
         if self.size == 0 || (self.size <= QUEUE_RESUME && matches!(self.state, State::Draining { .. })) {
             self.resume(State::Flowing, context);
         }

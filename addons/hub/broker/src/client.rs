@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::mem::take;
 use std::time::Instant;
 
-use hub_engine::{Action, ConnectionId, Grants};
+use hub_engine::{Action, ConnectionId, DEVICE, Grants};
 use mqtt_protocol_core::mqtt::packet::{FixedHeader, MqttString};
 use mqtt_protocol_core::mqtt::result_code::{ConnectReasonCode, PubackReasonCode, PubcompReasonCode};
 
@@ -12,10 +12,10 @@ use crate::Broker;
 use crate::context::{Context, Receiver};
 use crate::frame::Outcome;
 use crate::limits::{
-    ALIASES_MAX, CLIENT_UNSENT_MAX, CONNECT_TIMEOUT, IN_FLIGHT_MAX, NAME_MAX, OWNER_SESSIONS_MAX, SECOND,
-    SESSIONS_MAX, Time,
+    ALIASES_MAX, CLIENT_UNSENT_MAX, CONNECT_TIMEOUT, DEVICE_SESSIONS_MAX, IN_FLIGHT_MAX, NAME_MAX,
+    OWNER_SESSIONS_MAX, SECOND, SESSIONS_MAX, Time,
 };
-use crate::loss::Loss;
+use crate::loss::{Loss, Party};
 use crate::message::{Content, Message};
 use crate::packet::{self, Connect, Dialect, Packet, Reason};
 use crate::reply::{self, SUCCESS};
@@ -77,9 +77,8 @@ impl Broker {
         self.context.received.bytes += bytes.len() as u64;
         let result = self.read_packets(&mut client, bytes);
         if let Some(reason) = result.err().filter(|reason| *reason != Reason::NormalDisconnection) {
-            let name = client.session.map(|id| self.sessions[&id].record.to_string());
-            let name = name.unwrap_or_else(|| format!("a client of {}", client.owner));
-            self.context.report_violation(&name, reason);
+            let detail = client.session.map(|id| self.sessions[&id].record.detail());
+            self.context.report_violation(&client.owner, reason, detail.unwrap_or_default());
         }
         self.clients.insert(id, client);
         if let Err(reason) = result {
@@ -109,6 +108,7 @@ impl Broker {
     fn connect(&mut self, client: &mut Client, mut connect: Connect) -> Result<(), ConnectReasonCode> {
         client.dialect = connect.dialect;
         connect.will.take_if(|will| system::is_bridge_state(&will.message.topic));
+        self.make_room_for_device(&client.owner, &connect.client_id);
         self.admit(client, &connect)?;
         let serial = self.context.next_serial();
         let assigned_id = connect.client_id.is_empty().then(|| format!("auto-{:x}-{serial}", self.seed));
@@ -120,8 +120,9 @@ impl Broker {
         let owner = client.owner.clone();
         let grants = client.grants.clone();
         let expiry_s = connect.expiry_s;
-        let session =
-            self.sessions.entry(id).or_insert_with(|| Session::new(id, Record::default(), expiry_s > 0));
+        let session = self.sessions.entry(id).or_insert_with(|| {
+            Session::new(id, Record { owner: owner.clone(), ..Record::default() }, expiry_s > 0)
+        });
         let record = Record { owner, client_id, grants, expiry_s, will: None, disconnected: None };
         let earlier = std::mem::replace(&mut session.record, record);
         session.connection = Some((client.id, client.dialect));
@@ -142,9 +143,25 @@ impl Broker {
         Ok(())
     }
 
+    /// Ends the session that a device has abandoned first, if it has too many.
+    fn make_room_for_device(&mut self, owner: &str, client_id: &str) {
+        let Some(Owner { sessions, .. }) = self.owners.get(owner).filter(|_| owner.starts_with(DEVICE))
+        else {
+            return;
+        };
+        if sessions.len() < DEVICE_SESSIONS_MAX || sessions.contains_key(client_id) {
+            return;
+        }
+        let abandoned =
+            sessions.iter().filter_map(|(name, id)| Some((self.sessions[id].record.disconnected?, name)));
+        if let Some((_, oldest)) = abandoned.min() {
+            self.take_over(owner, &oldest.clone(), true);
+        }
+    }
+
     fn admit(&self, client: &Client, connect: &Connect) -> Result<(), ConnectReasonCode> {
         let owned = self.owners.get(&client.owner).map_or(0, |owner| owner.sessions.len());
-        let is_full = owned >= OWNER_SESSIONS_MAX || self.sessions.len() >= SESSIONS_MAX;
+        let is_full = owned >= sessions_max(&client.owner) || self.sessions.len() >= SESSIONS_MAX;
         let needs_id = !connect.dialect.is_v5() && !connect.is_clean;
         let will = connect.will.as_ref().map(|will| &will.message);
         let earlier = self.find_session(&client.owner, &connect.client_id);
@@ -186,13 +203,22 @@ impl Broker {
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "only CONNECT may come first")]
     fn handle_first_packet(&mut self, client: &mut Client, packet: Packet) -> Result<(), Reason> {
+        let mut detail = String::new();
         let result = match packet {
-            Packet::Connect(connect) => self.connect(client, connect),
+            Packet::Connect(connect) => {
+                let topic = connect
+                    .will
+                    .as_ref()
+                    .map(|will| &will.message.topic)
+                    .filter(|topic| topic.len() <= NAME_MAX);
+                detail.extend(topic.map(|topic| format!("will on {topic:?}")));
+                self.connect(client, connect)
+            }
             Packet::UnknownVersion => Err(ConnectReasonCode::UnsupportedProtocolVersion),
             _ => return Err(Reason::ProtocolError),
         };
         result.map_err(|reason| {
-            self.context.report_refusal(&client.owner, reason);
+            self.context.report_refusal(&client.owner, reason, detail);
             client.dialect.refuse(self.context.buffer(client.id), reason);
             Reason::NormalDisconnection
         })
@@ -328,5 +354,10 @@ impl Broker {
         session.delete(Key::Session(id), &mut self.context);
         self.owners.entry(session.record.owner).or_default().sessions.remove(&session.record.client_id);
         self.owners.retain(|_, owner| !owner.sessions.is_empty());
+        self.context.owner_queued.retain(|owner, _| self.owners.contains_key(owner));
     }
+}
+
+fn sessions_max(owner: &str) -> usize {
+    if owner.starts_with(DEVICE) { DEVICE_SESSIONS_MAX } else { OWNER_SESSIONS_MAX }
 }

@@ -1,41 +1,95 @@
-//! The mesh clock, which orders retained messages. It is a hybrid logical clock (Kulkarni et al., 2014).
+//! The broker's three clocks, and how they continue after a restart.
 //!
-//! Every message between hubs carries the sender's reading, and the receiver's clock jumps forward to it. A value that
-//! is published after its hub has heard of another one, by any route, therefore has the higher reading.
+//! | clock | for | jumps |
+//! |---|---|---|
+//! | `now`, which the methods take | deadlines | never |
+//! | the wall clock | the time between two runs | in both directions |
+//! | the mesh clock | the order of retained messages | forward |
 //!
-//! The clock keeps running in real time after a jump. Hubs that have once been linked thus agree on it, whatever their
-//! wall clocks show, and the later of two publications also wins during a partition.
+//! The mesh clock is a hybrid logical clock (Kulkarni et al., 2014). Every message between hubs carries the sender's
+//! reading, and the receiver's clock jumps forward to it. A value that is published after its hub has heard of another
+//! one, by any route, therefore has the higher reading.
+//!
+//! It keeps running in real time after a jump. Hubs that have once been linked thus agree on it, whatever their wall
+//! clocks show, and the later of two publications also wins during a partition.
 
-use crate::limits::{CLOCK_CEILING, CLOCK_JUMP_MIN, Time};
+use minicbor::{Decode, Encode};
+
+use crate::limits::{CLOCK_CEILING, CLOCK_JUMP_MIN, CLOCK_STORE_INTERVAL, DOWNTIME_MAX, Time};
 
 #[derive(Default)]
-pub(crate) struct MeshClock {
-    /// The amount by which the clock is ahead of the broker's own time, which the methods take as `now`.
+pub(crate) struct Clock {
+    /// The amount by which the mesh clock is ahead of `now`.
     lead: Time,
-    /// The reading after the stored state was loaded. All stored readings are at most this.
+    /// The same for the wall clock.
+    wall_lead: i64,
+    /// The last readings that were stored.
+    stored: Readings,
+    /// The mesh clock after the stored state was loaded. No stored reading is higher.
     pub at_start: Time,
-    /// Whether the other hubs should learn the reading at once.
+    /// Whether the other hubs should learn the mesh clock at once.
     pub has_jumped: bool,
 }
 
-impl MeshClock {
-    pub(crate) fn read(&self, now: Time) -> Time {
+/// All three clocks at one moment.
+#[derive(Clone, Copy, Default, Encode, Decode)]
+pub(crate) struct Readings {
+    #[n(0)]
+    now: Time,
+    #[n(1)]
+    wall: Time,
+    #[n(2)]
+    mesh: Time,
+}
+
+impl Clock {
+    /// Continues from the readings of the last run, if there are any. Also returns `now`.
+    pub(crate) fn start(stored: Option<Readings>, wall: Time) -> (Self, Time) {
+        let stored = stored.unwrap_or(Readings { now: wall, wall, mesh: wall });
+        // A wall clock that was behind the mesh clock may only have been corrected. That must not end any session.
+        let now = stored.now + wall.saturating_sub(stored.mesh);
+        let mut clock = Self { stored, ..Self::default() };
+        clock.observe(stored.mesh + wall.saturating_sub(stored.wall).min(DOWNTIME_MAX), now);
+        clock.set_wall(wall, now);
+        (clock, now)
+    }
+
+    pub(crate) fn mesh(&self, now: Time) -> Time {
         now + self.lead
     }
 
-    /// A reading that is higher than all earlier and all observed ones.
-    pub(crate) fn tick(&mut self, now: Time) -> Time {
-        self.lead += 1;
-        self.read(now)
+    pub(crate) fn wall(&self, now: Time) -> Time {
+        now.saturating_add_signed(self.wall_lead)
     }
 
-    /// Jumps forward to the reading of another clock. Returns that reading, lowered if no honest hub can have it.
+    pub(crate) fn set_wall(&mut self, wall: Time, now: Time) {
+        self.wall_lead = wall.wrapping_sub(now).cast_signed();
+        self.observe(wall, now);
+    }
+
+    /// A reading of the mesh clock that is higher than all earlier and all observed ones.
+    pub(crate) fn tick(&mut self, now: Time) -> Time {
+        self.lead += 1;
+        self.mesh(now)
+    }
+
+    /// Makes the mesh clock jump forward to a reading. Returns that reading, lowered if no honest hub can have it.
     pub(crate) fn observe(&mut self, reading: Time, now: Time) -> Time {
         // Cap hostile readings. The cap rises twice as fast as time, so honest readings soon fall below it again.
         let reading = reading.min(CLOCK_CEILING + 2 * now);
-        let jump = reading.saturating_sub(self.read(now));
+        let jump = reading.saturating_sub(self.mesh(now));
         self.lead += jump;
         self.has_jumped |= jump >= CLOCK_JUMP_MIN;
         reading
+    }
+
+    /// Returns the readings if they should be stored: after a jump, and now and then along with other changes.
+    pub(crate) fn take_readings(&mut self, is_writing: bool, now: Time) -> Option<Readings> {
+        let readings = Readings { now, wall: self.wall(now), mesh: self.mesh(now) };
+        let elapsed = now - self.stored.now;
+        let has_jumped = readings.wall.abs_diff(self.stored.wall + elapsed) >= CLOCK_JUMP_MIN
+            || readings.mesh.abs_diff(self.stored.mesh + elapsed) >= CLOCK_JUMP_MIN;
+        let is_due = has_jumped || (is_writing && elapsed >= CLOCK_STORE_INTERVAL);
+        is_due.then_some(readings).inspect(|readings| self.stored = *readings)
     }
 }

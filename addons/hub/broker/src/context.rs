@@ -7,8 +7,8 @@ use hub_engine::{ConnectionId, Output, Report, encode};
 use minicbor::Encode;
 
 use crate::Settings;
-use crate::clock::MeshClock;
-use crate::limits::{BATCH, CLOCK_JUMP_MIN, SOCKET_WINDOW, TIMER_STEP, Time};
+use crate::clock::Clock;
+use crate::limits::{BATCH, SOCKET_WINDOW, TIMER_STEP, Time};
 use crate::peer::PeerId;
 use crate::session::SessionId;
 use crate::store::Key;
@@ -16,11 +16,9 @@ use crate::store::Key;
 #[derive(Default)]
 pub(crate) struct Context {
     pub settings: Settings,
-    /// The time for deadlines. It never jumps while the hub runs, and advances with the wall clock between two runs.
+    /// The time for deadlines. See [`crate::clock`].
     pub now: Time,
-    /// The amount by which the wall clock is ahead of `now`: the sum of its jumps in all runs.
-    pub wall_offset: i64,
-    pub clock: MeshClock,
+    pub clock: Clock,
     /// The queues whose search for retained messages continues in the next round.
     pub deferred: BTreeSet<Receiver>,
     /// The connected receivers of the current message that are not slow.
@@ -35,6 +33,10 @@ pub(crate) struct Context {
     pub ready: BTreeSet<Receiver>,
     /// The size of all queues.
     pub queued: usize,
+    /// The size of the queues of each owner's sessions.
+    pub owner_queued: BTreeMap<String, usize>,
+    /// The size of all queues for which the disk has room, once that is known.
+    pub disk_room: Option<usize>,
     /// The last result of [`Context::next_serial`].
     pub serial: u64,
     /// Whether this round has a change that must be on disk before anything more is sent.
@@ -76,20 +78,7 @@ pub(crate) struct Socket {
 impl Context {
     /// The time for retained messages and for other hubs.
     pub(crate) fn mesh_time(&self) -> Time {
-        self.clock.read(self.now)
-    }
-
-    pub(crate) fn wall_time(&self) -> Time {
-        self.now.saturating_add_signed(self.wall_offset)
-    }
-
-    /// Follows the wall clock. Its jumps are stored, so that the next run does not take them for time that has passed.
-    pub(crate) fn set_wall_time(&mut self, wall: Time) {
-        self.clock.observe(wall, self.now);
-        if wall.abs_diff(self.wall_time()) >= CLOCK_JUMP_MIN {
-            self.wall_offset = wall.wrapping_sub(self.now).cast_signed();
-            self.store(Key::WallOffset, self.wall_offset);
-        }
+        self.clock.mesh(self.now)
     }
 
     /// A number that is higher than all earlier and all stored ones.
@@ -178,6 +167,9 @@ impl Context {
     }
 
     pub(crate) fn flush(&mut self) {
+        if let Some(readings) = self.clock.take_readings(self.needs_sync, self.now) {
+            self.store(Key::Clock, readings);
+        }
         self.outputs.extend(take(&mut self.reports).into_values().map(Output::Report));
         self.outputs.extend(take(&mut self.needs_sync).then_some(Output::Sync));
         self.outputs.extend(self.written.drain(..).filter_map(|id| self.sockets.get_mut(&id)?.flush(id)));

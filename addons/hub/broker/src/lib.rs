@@ -43,6 +43,7 @@ use hub_engine::{Action, Bytes, ConnectionId, Engine, Grants, Identity, Output, 
 use serde::{Deserialize, Serialize};
 
 use crate::client::{Client, Owner};
+use crate::clock::Clock;
 use crate::context::{Context, Receiver};
 use crate::filter::{Index, Subscribers};
 pub use crate::filter::{is_filter, is_topic};
@@ -106,10 +107,9 @@ impl Broker {
     /// Starts a broker with the retained messages, persistent sessions and queues of its last run.
     #[must_use]
     pub fn new(start: Start, settings: Settings, now: Instant) -> Self {
-        let wall = start.unix.as_micros() as Time;
-        let wall_offset = store::wall_offset(&start.stored);
+        let (clock, time) = Clock::start(store::readings(&start.stored), start.unix.as_micros() as Time);
         let mut broker = Self {
-            started: (now, wall.saturating_add_signed(wall_offset.saturating_neg())),
+            started: (now, time),
             seed: start.seed,
             context: Context::default(),
             clients: BTreeMap::new(),
@@ -124,9 +124,8 @@ impl Broker {
             have_groups_changed: false,
         };
         broker.context.settings = settings;
-        broker.context.wall_offset = wall_offset;
+        broker.context.clock = clock;
         broker.set_clock(now);
-        broker.context.set_wall_time(wall);
         broker.restore(start.stored);
         broker
     }
@@ -282,7 +281,11 @@ impl Engine for Broker {
 
     fn set_wall_clock(&mut self, unix: Duration, now: Instant) {
         self.set_clock(now);
-        self.context.set_wall_time(unix.as_micros() as Time);
+        self.context.clock.set_wall(unix.as_micros() as Time, self.context.now);
+    }
+
+    fn set_disk_room(&mut self, bytes: usize) {
+        self.context.disk_room = Some(self.context.queued.saturating_add(bytes));
     }
 
     fn poll_output(&mut self, _: Instant) -> Output {

@@ -46,7 +46,7 @@ pub(crate) const CLOCK_SKEW_MAX: Time = 60 * SECOND;
 
 /// Default size of a client's packet. Zigbee2MQTT's list of devices has about 10 KB for each of them.
 pub(crate) const SIZE_LIMIT_DEFAULT: usize = 4 << 20;
-/// Default size of all queues: a million sensor readings. A small machine can spare this much disk and memory.
+/// Default size of all queues: a million sensor readings. A small machine can spare this much memory.
 pub(crate) const DISK_LIMIT_DEFAULT: usize = 256 << 20;
 /// Size of the CONNECT of a device that has not proved its identity yet. Real ones have some hundred bytes.
 pub(crate) const LOGIN_MAX: usize = 16 << 10;
@@ -56,6 +56,8 @@ pub(crate) const NAME_MAX: usize = 1024;
 pub(crate) const SESSIONS_MAX: usize = 4096;
 /// Sessions of one owner, so that it cannot lock out the others.
 pub(crate) const OWNER_SESSIONS_MAX: usize = SESSIONS_MAX / 4;
+/// Sessions of one device. It needs one, but some firmware leaves another behind at each start. The oldest makes room.
+pub(crate) const DEVICE_SESSIONS_MAX: usize = 8;
 /// Subscriptions of a hub. Home Assistant has one or two for each entity.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 65_536;
 /// Subscriptions of one owner, so that it cannot lock out the others.
@@ -76,6 +78,8 @@ pub(crate) const QUEUE_RESUME: usize = QUEUE_PAUSE / 2;
 /// A queue stops growing at this multiple of the free room, so that an absent receiver cannot take all of it
 /// (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998).
 pub(crate) const QUEUE_SHARE: usize = 4;
+/// The same for all queues of one owner. It is higher, so that one absent session leaves room for the owner's others.
+pub(crate) const OWNER_QUEUES_SHARE: usize = 16;
 /// Size that the queue of a connected receiver may always reach, so that others cannot starve it.
 pub(crate) const QUEUE_RESERVE: usize = 64 << 10;
 /// Size of the retained messages of a hub.
@@ -113,5 +117,9 @@ pub(crate) const OWNER_WILLS_MAX: usize = WILLS_MAX / 4;
 pub(crate) const DELAY_RESET_INTERVAL: Time = 10 * SECOND;
 /// Smallest change of a clock that counts as a jump. Smaller ones are drift, and need neither a message nor a write.
 pub(crate) const CLOCK_JUMP_MIN: Time = SECOND;
+/// Interval at which the clocks are stored while the hub writes anyway. A restart may extend deadlines by this much.
+pub(crate) const CLOCK_STORE_INTERVAL: Time = 60 * SECOND;
+/// Longest time between two runs that adds to the mesh clock's lead. More is a wall clock that was set from 1970.
+pub(crate) const DOWNTIME_MAX: Time = 365 * 86_400 * SECOND;
 /// The year 2540, which no machine's clock can show. It keeps a hostile hub from making the mesh clock overflow.
 pub(crate) const CLOCK_CEILING: Time = 1 << 54;

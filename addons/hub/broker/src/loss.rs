@@ -1,12 +1,21 @@
 //! The counters and the lines in the log for messages that are given up, and for clients that are refused.
 
-use std::fmt::Display;
-
 use mqtt_protocol_core::mqtt::result_code::ConnectReasonCode;
 
 use crate::context::Context;
 use crate::message::Message;
 use crate::packet::Reason;
+
+/// The sender or receiver in a report.
+pub(crate) trait Party {
+    /// Reports with the same name share a line, so a client must not be able to choose it.
+    fn name(&self) -> String;
+
+    /// The rest of its description.
+    fn detail(&self) -> String {
+        String::new()
+    }
+}
 
 /// Why a message is given up.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,13 +60,13 @@ impl Loss {
             }
             Self::SystemTopic => "only the hub publishes below $SYS",
             Self::RetainedFull => {
-                "there is no room to retain it; delete retained messages that are no longer needed"
+                "it cannot be retained, because a client may retain 12 MiB and a hub 16 MiB; delete other retained messages"
             }
             Self::Slow => {
                 "it reads too slowly; QoS 1 and a persistent session would keep its messages on disk"
             }
             Self::DiskLimit => {
-                "its queue has reached the disk limit; reconnect it, or raise HOPMESH_HUB_DISK_LIMIT"
+                "its queue has reached the disk limit; reconnect it, free disk space, or raise HOPMESH_HUB_DISK_LIMIT"
             }
             Self::Expired => "the message has expired",
             Self::TooLarge => "the message is above the client's own size limit",
@@ -79,22 +88,25 @@ impl Loss {
 impl Context {
     /// Counts and reports a message that is given up. `party` is the sender if the message was not accepted, and
     /// otherwise the receiver.
-    pub(crate) fn lose(&mut self, message: &Message, loss: Loss, party: impl Display) {
+    pub(crate) fn lose(&mut self, message: &Message, loss: Loss, party: &impl Party) {
         self.count(loss.counter());
+        // Only a commit finds out that the disk has room again.
+        self.needs_sync |=
+            loss == Loss::DiskLimit && self.disk_room.is_some_and(|room| room < self.settings.disk_limit);
         // QoS 0 promises nothing to a receiver that is not there.
         if message.qos == 0 && matches!(loss, Loss::SessionEnded | Loss::NoMember | Loss::Unreachable) {
             return;
         }
         let is_sender = matches!(loss, Loss::PublishDenied | Loss::SystemTopic | Loss::RetainedFull);
         let direction = if is_sender { "from" } else { "for" };
-        let text = format!("dropped a message {direction} {party}: {}", loss.explanation());
-        let detail = format!("topic {:?}", message.topic);
+        let text = format!("dropped a message {direction} {}: {}", party.name(), loss.explanation());
+        let detail = format!("topic {:?} {}", message.topic, party.detail()).trim_end().to_owned();
         if loss.is_expected() { self.inform(text, detail) } else { self.warn(text, detail) }
     }
 
     /// Counts and reports a CONNECT that is refused.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the broker uses only these codes")]
-    pub(crate) fn report_refusal(&mut self, owner: &str, code: ConnectReasonCode) {
+    pub(crate) fn report_refusal(&mut self, owner: &str, code: ConnectReasonCode, detail: String) {
         let reason = match code {
             ConnectReasonCode::UnsupportedProtocolVersion => "set it to MQTT 3.1, 3.1.1 or 5",
             ConnectReasonCode::BadAuthenticationMethod => "switch its enhanced authentication off",
@@ -106,12 +118,12 @@ impl Context {
             _ => "there are too many sessions or wills; end those that are no longer needed",
         };
         self.count("connections_refused");
-        self.warn(format!("refused a client of {owner}: {reason}"), String::new());
+        self.warn(format!("refused a client of {owner}: {reason}"), detail);
     }
 
     /// Counts and reports a client that is disconnected for its behaviour.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the names of the other reasons explain them")]
-    pub(crate) fn report_violation(&mut self, client: &str, reason: Reason) {
+    pub(crate) fn report_violation(&mut self, owner: &str, reason: Reason, detail: String) {
         let reason = match reason {
             Reason::PacketTooLarge => format!(
                 "its message is larger than the size limit of {} bytes; raise HOPMESH_HUB_SIZE_LIMIT",
@@ -121,6 +133,6 @@ impl Context {
             other => format!("it violates the MQTT protocol ({other}); check its topics and its library"),
         };
         self.count("protocol_errors");
-        self.warn(format!("disconnected {client}: {reason}"), String::new());
+        self.warn(format!("disconnected a client of {owner}: {reason}"), detail);
     }
 }

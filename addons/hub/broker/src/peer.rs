@@ -13,6 +13,7 @@ use crate::frame::{Frame, Interest};
 use crate::limits::{
     GREETING_BURST, GREETING_INTERVAL, HEARTBEAT_INTERVAL, JOB_PROBE_INTERVAL, LINK_UNSENT_MAX, Time,
 };
+use crate::loss::Party;
 use crate::message::Message;
 use crate::queue::Queue;
 use crate::replication::Replication;
@@ -131,6 +132,12 @@ impl Link {
 impl fmt::Display for Record {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(to, "the hub of {}", if self.name.is_empty() { &self.node } else { &self.name })
+    }
+}
+
+impl Party for Record {
+    fn name(&self) -> String {
+        self.to_string()
     }
 }
 

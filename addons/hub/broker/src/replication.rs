@@ -219,7 +219,12 @@ impl Broker {
     /// Retains a message that an old hub has sent for one of our filters.
     pub(crate) fn merge_scanned(&mut self, id: PeerId, message: Message, version: Time, sent: Time) {
         // The mesh clock may have jumped since this message was published. That must not make it newer.
-        let entry = self.entry_of(id, message, version, self.context.wall_time().saturating_sub(sent));
+        let entry = self.entry_of(
+            id,
+            message,
+            version,
+            self.context.clock.wall(self.context.now).saturating_sub(sent),
+        );
         self.merge(Entry { is_fetched: true, ..entry }, id);
     }
 

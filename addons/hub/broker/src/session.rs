@@ -1,7 +1,6 @@
 //! A client's session, and its queue of messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fmt;
 use std::mem::take;
 
 use hub_engine::{Action, ConnectionId, Grants};
@@ -11,7 +10,7 @@ use mqtt_protocol_core::mqtt::packet::FixedHeader;
 use crate::backlog::Backlog;
 use crate::context::{Context, Receiver};
 use crate::limits::{EVICTION_INTERVAL, SESSION_DRAIN_TIMEOUT, Time};
-use crate::loss::Loss;
+use crate::loss::{Loss, Party};
 use crate::message::Message;
 use crate::packet::{Acknowledgement, Dialect, Reason};
 use crate::reply::SUCCESS;
@@ -64,9 +63,13 @@ pub(crate) struct Record {
     pub disconnected: Option<Time>,
 }
 
-impl fmt::Display for Record {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(to, "the client {:?} of {}", self.client_id, self.owner)
+impl Party for Record {
+    fn name(&self) -> String {
+        format!("a client of {}", self.owner)
+    }
+
+    fn detail(&self) -> String {
+        format!("client ID {:?}", self.client_id)
     }
 }
 
@@ -127,7 +130,7 @@ impl Delivery {
 
 impl Session {
     pub(crate) fn new(id: SessionId, record: Record, is_persistent: bool) -> Self {
-        Self { id, record, is_persistent, ..Self::default() }
+        Self { id, backlog: Backlog::of(&record.owner), record, is_persistent, ..Self::default() }
     }
 
     /// Brings the stored record up to date.

@@ -11,7 +11,7 @@ use minicbor::{Decode, Encode};
 use crate::Broker;
 use crate::context::Receiver;
 use crate::frame::{Item, Outcome};
-use crate::loss::Loss;
+use crate::loss::{Loss, Party};
 use crate::message::Message;
 use crate::peer::{Absence, PeerId};
 use crate::session::Delivery;
@@ -40,6 +40,16 @@ pub(crate) struct Ticket(#[n(0)] pub PeerId, #[n(1)] pub Option<u64>);
 impl Job {
     pub(crate) fn new(group: String, ticket: Option<Ticket>) -> Self {
         Self { group, ticket, may_wait: true, refusals: BTreeMap::new() }
+    }
+}
+
+impl Party for Job {
+    fn name(&self) -> String {
+        "a shared subscription".into()
+    }
+
+    fn detail(&self) -> String {
+        format!("filter {:?}", self.group)
     }
 }
 
@@ -73,7 +83,7 @@ impl Broker {
             None if matches!(job.ticket, Some(Ticket(_, Some(_)))) => {
                 self.settle(job.ticket, Outcome::Refused)
             }
-            None => self.context.lose(message, Loss::NoMember, format_args!("the group {:?}", job.group)),
+            None => self.context.lose(message, Loss::NoMember, &job),
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hub_engine::{Bytes, Output};
 use minicbor::{Decode, Encode, decode};
 
+use crate::clock::Readings;
 use crate::frame::Item;
 use crate::peer::{Peer, PeerId};
 use crate::retained::Entry;
@@ -41,14 +42,14 @@ pub(crate) enum Key<'a> {
     /// A will that hides the retained message of this topic.
     #[n(10)]
     Presumed(#[b(0)] &'a str),
-    /// See [`Context::wall_offset`](crate::context::Context::wall_offset).
+    /// The [`Readings`] of the clocks.
     #[n(11)]
-    WallOffset,
+    Clock,
 }
 
 /// Reads the value that all stored times depend on.
-pub(crate) fn wall_offset(stored: &BTreeMap<Bytes, Bytes>) -> i64 {
-    stored.get(&hub_engine::encode(Key::WallOffset)).and_then(|value| decode(value).ok()).unwrap_or(0)
+pub(crate) fn readings(stored: &BTreeMap<Bytes, Bytes>) -> Option<Readings> {
+    decode(stored.get(&hub_engine::encode(Key::Clock))?).ok()
 }
 
 impl Broker {
@@ -117,7 +118,7 @@ impl Broker {
                 }
             }
             Key::Presumed(_) => self.retained.restore_presumed(decode(value).ok()?),
-            Key::WallOffset => {}
+            Key::Clock => {}
             Key::Unnumbered(id, _) => {
                 self.context.delete(key);
                 self.peers.get_mut(&id)?.enqueue_unlimited(decode::<Item>(value).ok()?, &mut self.context);

@@ -14,6 +14,7 @@ use crate::client::Client;
 use crate::context::Receiver;
 use crate::frame::{Frame, Interest};
 use crate::limits::{NAME_MAX, OWNER_SUBSCRIPTIONS_MAX, SUBSCRIBE_TIMEOUT, SUBSCRIPTIONS_MAX, Time};
+use crate::loss::Party;
 use crate::packet::Reason;
 use crate::retained::Retained;
 use crate::session::{Delivery, SessionId};
@@ -151,7 +152,7 @@ impl Broker {
         };
         context.count("subscriptions_refused");
         let detail = format!("filter {:?}", &filter[..filter.floor_char_boundary(NAME_MAX)]);
-        context.inform(format!("refused a subscription of {}: {reason}", session.record), detail);
+        context.inform(format!("refused a subscription of {}: {reason}", session.record.name()), detail);
     }
 
     pub(crate) fn subscriptions(&self) -> usize {

@@ -5,12 +5,13 @@
 //! withdrawn. Subscribers that got a presumed will do not get the real one as well.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::replace;
 
 use minicbor::{Decode, Encode};
 
 use crate::Broker;
 use crate::context::Context;
-use crate::frame::Item;
+use crate::frame::{Frame, Item};
 use crate::limits::{
     HEARTBEAT_INTERVAL, OWNER_WILLS_MAX, SECOND, SESSIONS_MAX, Time, WILL_SILENCE, WILLS_MAX,
 };
@@ -173,7 +174,12 @@ impl Broker {
             let (peer, context) = self.peer(id);
             context.store(Key::Will(id, number), (&will, true));
             peer.wills.published.insert(number, will.clone());
-            peer.link.iter_mut().for_each(|link| link.was_silent = true);
+            if peer.is_current()
+                && peer.link.as_mut().is_some_and(|link| !replace(&mut link.was_silent, true))
+            {
+                // TCP notices a dead machine only when it has data to send.
+                peer.send(&Frame::Heartbeat, context);
+            }
             if peer.record.may_publish(&will.message.topic) {
                 self.presume(id, will.message);
             }

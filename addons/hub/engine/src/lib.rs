@@ -45,6 +45,9 @@ pub trait Engine {
     /// Reports the wall clock, which jumps after a suspend or a correction.
     fn set_wall_clock(&mut self, _unix: Duration, _now: Instant) {}
 
+    /// Reports how many more bytes of messages fit on the disk. This causes no output.
+    fn set_disk_room(&mut self, _bytes: usize) {}
+
     /// The next action.
     fn poll_output(&mut self, now: Instant) -> Output;
 
@@ -119,6 +122,9 @@ pub struct ConnectionId(pub u64);
 
 /// The ID of a node in base32, as the daemon's API prints it.
 pub type NodeId = String;
+
+/// The start of the [`Identity::Program`] of a device on the LAN.
+pub const DEVICE: &str = "device:";
 
 /// The authenticated remote end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

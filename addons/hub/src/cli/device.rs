@@ -16,7 +16,7 @@ use crate::devices::{Password, Rules};
 pub(super) enum DeviceAction {
     /// Let a device connect from the LAN, and print its settings; repeat it to change the device
     #[command(after_help = "\
-Without --publish and --subscribe, a new device may use NAME/#, +/NAME/# and homeassistant/+/NAME/#.
+Without --publish and --subscribe, a new device gets the topics that ESPHome, Tasmota and Shelly use for its name.
 
 Examples:
   hopmesh hub device add plug
@@ -98,7 +98,7 @@ fn describe(settings: &DeviceSettings, is_password_given: bool) -> String {
         format!("  port       {port}{}", if rules.needs_tls { ", with TLS" } else { "" }),
         format!("  user       {user}"),
         format!("  password   {}", password.as_deref().unwrap_or(hidden)),
-        "It may use these topics; --publish and --subscribe choose others:".to_owned(),
+        "Let it use only these topics, or choose others with --publish and --subscribe:".to_owned(),
         format!("  publish    {}", filters(&rules.publish)),
         format!("  subscribe  {}", filters(&rules.subscribe)),
     ];

@@ -137,7 +137,7 @@ fn a_removed_hub_frees_its_queue_and_gets_no_new_one() {
     publisher.publish(mesh, "t", "unwanted", 1);
     mesh.run(2 * SECOND);
     assert_eq!(reported(mesh, 0, "no longer a member"), 1);
-    assert!(mesh.disk(0).is_empty());
+    assert_eq!(mesh.disk(0).len(), 1, "only the clock may stay");
 }
 
 #[test]
@@ -266,4 +266,22 @@ fn an_unreadable_stored_entry_is_reported() {
     mesh.disk(0).insert("key".into(), "value".into());
     mesh.power_on(0);
     assert_eq!(reported(mesh, 0, "cannot read"), 1);
+}
+
+#[test]
+fn a_clock_that_is_corrected_between_two_runs_ends_no_session() {
+    let mesh = &mut mesh(2, 0);
+    mesh.power_off(1);
+    mesh.disk(1).clear();
+    mesh.set_clock(1, hub_sim::UNIX - 30 * 86_400 * SECOND);
+    mesh.power_on(1);
+    mesh.heal();
+    mesh.run(SECOND);
+    let subscriber = Client::open(mesh, 1, &[b"\0\x04MQTT\x05\0\0\0\x05\x11\0\0\x0e\x10", &text("s")]);
+    mesh.close(subscriber.0);
+    mesh.run(SECOND);
+    mesh.power_off(1);
+    mesh.set_clock(1, hub_sim::UNIX);
+    mesh.power_on(1);
+    assert_eq!(counter(mesh, 1, "sessions"), 1);
 }

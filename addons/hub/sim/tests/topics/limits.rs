@@ -112,3 +112,27 @@ fn a_moderately_slow_subscriber_does_not_throttle_a_fast_one() {
     }
     assert_eq!(received, 400);
 }
+
+#[test]
+fn one_owners_sessions_leave_room_for_those_of_others() {
+    let mesh = &mut mesh_with(1, 0, Settings { disk_limit: 8 << 20, ..Settings::default() });
+    for (owner, topic, id) in (0..100).map(|id| ("uid:1", "bulk", id)).chain([("uid:2", "t", 0)]) {
+        let absent = Client::connect(mesh, 0, owner, &id.to_string()).request(mesh, topic);
+        mesh.close(absent.0);
+    }
+    let publisher = Client::clean(mesh, 0);
+    (0..200).for_each(|_| publisher.publish(mesh, "bulk", &"x".repeat(1000), 1));
+    numbers(100).iter().for_each(|number| publisher.publish(mesh, "t", number, 1));
+    assert_eq!(Client::connect(mesh, 0, "uid:2", "0").read(mesh), numbers(100));
+}
+
+#[test]
+fn a_device_with_a_new_client_id_each_time_replaces_its_oldest_session() {
+    let mesh = &mut mesh(1, 0);
+    for id in numbers(20) {
+        let device = Client::connect(mesh, 0, "device:plug", &id);
+        assert!(!mesh.is_closed(device.0));
+        mesh.close(device.0);
+    }
+    assert_eq!(counter(mesh, 0, "sessions"), 8);
+}

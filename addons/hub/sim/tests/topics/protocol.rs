@@ -59,7 +59,7 @@ fn the_size_limit_applies_to_local_clients_and_is_reported() {
     let client = Client::connect(mesh, 0, "uid:0", "zigbee");
     client.retain(mesh, "devices", &large);
     assert!(mesh.is_closed(client.0));
-    assert_eq!(reported(mesh, 0, "\"zigbee\" of uid:0: its message is larger than the size limit"), 1);
+    assert_eq!(reported(mesh, 0, "uid:0: its message is larger than the size limit"), 1);
 }
 
 #[test]

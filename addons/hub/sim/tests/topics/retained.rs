@@ -187,3 +187,19 @@ fn an_owner_at_its_quota_does_not_erase_the_deletions_of_others() {
     mesh.run(5 * SECOND);
     assert_eq!(fetch(mesh, 0), NOTHING);
 }
+
+#[test]
+fn the_mesh_clock_keeps_its_lead_while_a_hub_is_off() {
+    let mesh = &mut mesh(2, 0);
+    mesh.set_clock(0, UNIX + 365 * 86_400 * SECOND);
+    mesh.set_clock(0, UNIX);
+    mesh.run(SECOND);
+    mesh.power_off(1);
+    mesh.run(18 * SECOND);
+    Client::clean(mesh, 0).retain(mesh, "t", "older");
+    mesh.run(SECOND);
+    mesh.power_on(1);
+    Client::clean(mesh, 1).retain(mesh, "t", "newer");
+    mesh.heal();
+    assert_eq!(fetch(mesh, 0), ["newer"]);
+}
