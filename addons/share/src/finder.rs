@@ -18,7 +18,9 @@ use std::time::Instant;
 
 use wire::SplitMix64;
 
-use crate::limits::{LOOKUP_DELAY, PATH_PENALTY, PATH_TIMEOUT, PING_INTERVAL, PUNCH_TIMEOUT, SEARCH_BURST};
+use crate::limits::{
+    LOOKUP_DELAY, PATH_PENALTY, PATH_TIMEOUT, PING_INTERVAL, PUNCH_TIMEOUT, SEARCH_BURST, SILENT_PATH_TIMEOUT,
+};
 use crate::location::{Location, may_refer};
 use crate::message::{Kind, Message, RendezvousId};
 use crate::traversal::{Action, Actions, Attempt, Local, Progress, Route};
@@ -67,6 +69,8 @@ pub(crate) struct Finder {
     pinged: Instant,
     answered: Instant,
     next_ping: Instant,
+    /// The direct route that has fallen silent, and the time until which we ping it. A new attempt would take longer.
+    silent: Option<(Route, Instant)>,
     /// The routes with failed handshakes, and the ends of their penalties.
     avoided: BTreeMap<Route, Instant>,
     introduction: Option<Attempt>,
@@ -98,6 +102,7 @@ impl Finder {
             pinged: now,
             answered: now,
             next_ping: now,
+            silent: None,
             avoided: BTreeMap::new(),
             introduction: None,
             upgrade: Upgrade::new(ping, random, now),
@@ -205,21 +210,25 @@ impl Finder {
         let route = path.map(|path| path.route);
         if let Some(direct) = path.filter(|path| !path.route.is_relayed()) {
             self.introduction = None;
+            self.silent = None;
             self.confirm(direct);
+        } else if self.silent.is_none() {
+            self.upgrade.release_socket(&mut self.actions);
         }
         if route != self.path.map(|path| path.route) {
             self.upgrade.handle_route(route, &mut self.actions, now);
         }
         self.path = path;
         self.changed = now;
-        self.dht.blind_from = None;
+        self.dht.probe_without_punch_at = None;
     }
 
     fn send_pings(&mut self, now: Instant) {
         self.next_ping = now + PING_INTERVAL;
-        if self.path.is_some() && now >= self.answered + PATH_TIMEOUT {
-            self.switch(None, now);
+        if let Some(path) = self.path.filter(|_| now >= self.answered + PATH_TIMEOUT) {
+            self.handle_silence(path.route, now);
         }
+        self.ping_silent_route(now);
         if let Some(direct) = self.path.filter(|path| !path.route.is_relayed()) {
             return self.confirm(direct);
         }
@@ -235,12 +244,28 @@ impl Finder {
             .extend(self.location.direct.iter().map(|&direct| Route::main(direct).send(self.ping, &[])));
         self.actions
             .push_back(Action::Broadcast { port: self.location.port, datagram: self.ping.encode(&[]) });
-        // A probe that arrives too early can move the owner to another port. So each new attempt postpones the start,
-        // and only renews the openers.
+        // A probe that arrives too early can move the owner to another port.
+        // Until probing is due, restart the introduction each second, so that it sends only openers.
         if self.introduction.as_ref().is_none_or(|attempt| now < attempt.start) {
-            let start = self.dht.blind_from.map_or(now + PUNCH_TIMEOUT, |time| time.max(now));
+            let start = self.dht.probe_without_punch_at.map_or(now + PUNCH_TIMEOUT, |time| time.max(now));
             self.introduction = Some(Attempt::introduction(&self.location.reflexive, self.ping, start));
         }
+    }
+
+    fn handle_silence(&mut self, route: Route, now: Instant) {
+        // The search tries the addresses of the location itself, and takes care not to probe them too early.
+        let mut located = self.location.direct.iter().chain(&self.location.reflexive);
+        if !route.is_relayed() && !located.any(|&address| route == Route::main(address)) {
+            self.silent = Some((route, self.answered + SILENT_PATH_TIMEOUT));
+        }
+        self.switch(None, now);
+    }
+
+    fn ping_silent_route(&mut self, now: Instant) {
+        if self.silent.take_if(|(_, end)| *end <= now).is_some() {
+            self.upgrade.release_socket(&mut self.actions);
+        }
+        self.actions.extend(self.silent.map(|(route, _)| route.send(self.ping, &[])));
     }
 
     /// Pings a direct path. The token tells the owner that we use this path, and not another that has answered.

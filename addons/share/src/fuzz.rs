@@ -1,13 +1,21 @@
 //! The body of the fuzz target `share` (`tests/fuzz`). It is here because the parsers are private.
 
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use ed25519_dalek::{Signer, SigningKey};
+use nat::{PunchParams, SocketId, strategy_on};
+use share_https::Secret;
 
+use crate::limits::{ATTEMPT_SOCKETS, DOMAIN_BYTES_MAX};
 use crate::link::Link;
 use crate::location::{Location, Record};
-use crate::message::Message;
-use crate::traversal::Offer;
+use crate::message::{Kind, Message};
+use crate::traversal::{Action, Actions, Attempt, Offer, Progress, Route};
+use crate::web;
+
+/// The number of probes that SECURITY.md promises for one attempt.
+const PROBES_MAX: usize = 5700;
 
 /// The first byte selects a format, and the rest is in it. Returns whether the rest is valid.
 pub fn input(bytes: &[u8]) -> bool {
@@ -16,7 +24,12 @@ pub fn input(bytes: &[u8]) -> bool {
         [b't', rest @ ..] => str::from_utf8(rest).is_ok_and(|text| text.parse().map(check_link).is_ok()),
         [b'l', rest @ ..] => signed_link(rest),
         [b'r', rest @ ..] => record(rest),
-        [b'o', rest @ ..] => offer(rest),
+        [b'o', rest @ ..] => offer(rest).is_some(),
+        [b'p', length, rest @ ..] => rest.split_at_checked((*length).into()).and_then(attempt).is_some(),
+        [b'w', rest @ ..] => web_offer(rest),
+        [b'd', rest @ ..] => str::from_utf8(rest).is_ok_and(domain),
+        [b'b', rest @ ..] => share_https::fuzz::browser(rest),
+        [b'g', rest @ ..] => share_https::fuzz::greeting(rest),
         _ => false,
     }
 }
@@ -30,13 +43,57 @@ fn datagram(bytes: &[u8]) -> bool {
     true
 }
 
-fn offer(payload: &[u8]) -> bool {
+fn offer(payload: &[u8]) -> Option<Offer> {
     let gateway = ([8, 8, 8, 8], 7890).into();
-    let Some(offer) = Offer::decode(payload, gateway) else { return false };
+    let offer = Offer::decode(payload, gateway)?;
     for candidate in offer.side.public.iter().chain(&offer.side.candidates) {
         check_remote(candidate.socket_address());
     }
-    assert_eq!(Offer::decode(&offer.encode(), gateway), Some(offer));
+    assert_eq!(Offer::decode(&offer.encode(), gateway).as_ref(), Some(&offer));
+    Some(offer)
+}
+
+/// Runs the attempt that follows from two offers to its end.
+fn attempt((ours, theirs): (&[u8], &[u8])) -> Option<()> {
+    let ours = offer(ours)?.side;
+    let Offer { attempt: seed, level, side: theirs, .. } = offer(theirs)?;
+    let named =
+        Vec::from_iter(theirs.public.iter().chain(&theirs.candidates).map(|it| it.socket_address().ip()));
+    let strategy = strategy_on(level, &ours, &theirs);
+    let mut now = Instant::now();
+    let params = PunchParams { ours, theirs, strategy, first_socket: SocketId(1), seed, start: now };
+    let mut attempt = Attempt::negotiated(params, Message::new(Kind::Punch, [0; 8], 0));
+    let mut actions = Actions::new();
+    while let Progress::Wait(deadline) = attempt.advance(&mut actions, now) {
+        assert!(deadline > now, "a deadline must be in the future");
+        now = deadline;
+    }
+    let probes = actions.iter().filter(|action| matches!(action, Action::Send { .. })).count();
+    assert!(probes <= PROBES_MAX, "{strategy} has {probes} probes");
+    for action in actions {
+        if let Action::Send { route: Route::Direct { socket, address }, .. } = action {
+            assert!(
+                socket.0 <= ATTEMPT_SOCKETS && named.contains(&address.ip()),
+                "{address} from {socket:?}"
+            );
+        }
+    }
+    Some(())
+}
+
+fn web_offer(json: &[u8]) -> bool {
+    let Ok(Ok(offer)) = serde_json::from_slice::<Result<web::Offer, String>>(json) else { return false };
+    // An owner prints the URL only if the domain is that of a valid record.
+    let url = offer.url(Secret([9; 16]));
+    assert!(!domain(&offer.domain) || url.bytes().all(|byte| byte.is_ascii_graphic()), "{url:?}");
+    true
+}
+
+fn domain(text: &str) -> bool {
+    let Ok(domain) = web::domain(text) else { return false };
+    // It becomes a part of URLs, paths and a shell script.
+    assert!(domain.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.')), "{domain:?}");
+    assert!(domain.len() <= DOMAIN_BYTES_MAX && !domain.starts_with(['.', '-']) && !domain.contains(".."));
     true
 }
 

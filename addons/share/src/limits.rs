@@ -82,7 +82,7 @@ pub(crate) const LOOKUP_DELAY: Duration = Duration::from_millis(750);
 /// TTL of the openers of an introduction. It passes a home router and a carrier's NAT, but does not reach the other
 /// side's NAT. It exceeds the TTL between members, because a visitor may send nothing else until a punch arrives.
 pub(crate) const INTRODUCTION_TTL: u8 = 4;
-/// Probes of an introduction to one address, which may be a victim's. That makes five in an attempt.
+/// Probes to one unverified address, which may be a victim's. That makes five in an attempt.
 pub(crate) const INTRODUCTION_RATE: Rate = Rate::per_second(1, 2);
 /// Time from the first openers to the first probes. It lets the other side send its openers.
 pub(crate) const PUNCH_DELAY: Duration = Duration::from_millis(200);
@@ -99,6 +99,9 @@ pub(crate) const SEARCH_BURST: Duration = Duration::from_secs(5);
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// A path has failed after this silence: two lost pings and a slow answer.
 pub(crate) const PATH_TIMEOUT: Duration = Duration::from_secs(3);
+/// A direct path that a search cannot find again is pinged until this long after its last answer. Its connection has
+/// ended by then.
+pub(crate) const SILENT_PATH_TIMEOUT: Duration = Duration::from_millis(IDLE_TIMEOUT_MS as u64);
 /// A path on which the handshake has failed is avoided this long, so that another one gets its turn.
 pub(crate) const PATH_PENALTY: Duration = Duration::from_secs(3);
 /// Time for the first connection of `open`: several lookups in the public DHT.
@@ -113,15 +116,18 @@ pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 pub(crate) const OFFER_DELAY: Duration = Duration::from_secs(2);
 /// Time for the owner to measure its NAT and to answer.
 pub(crate) const OFFER_TIMEOUT: Duration = Duration::from_secs(4);
-/// Longest pause between offers without an answer. Each needs a survey, and an old owner never answers.
+/// Longest pause between offers without an answer, and the pause if the NATs seem to allow no direct path. Each offer
+/// needs a survey, and an old owner never answers.
 pub(crate) const OFFER_PAUSE_MAX: Duration = Duration::from_secs(900);
 /// Longest round trip that an owner believes. A visitor must not keep it waiting.
 pub(crate) const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// Time for the gateways to answer one round of a survey.
 pub(crate) const SURVEY_ROUND_TIMEOUT: Duration = Duration::from_millis(800);
+/// Pause before a survey repeats the Hellos without an answer. It allows three tries in a round.
+pub(crate) const SURVEY_RESEND: Duration = Duration::from_millis(270);
 /// Rounds of a survey: the main socket, a few fresh sockets, and many.
 pub(crate) const SURVEY_ROUNDS_MAX: u8 = 3;
-/// Datagrams of the longest survey.
+/// Datagrams of the longest survey. Repeated ones need no new mapping, and do not count.
 pub(crate) const SURVEY_COST: u64 = 60;
 /// The number of a survey's first socket. All of them lie below [`ATTEMPT_SOCKETS`].
 pub(crate) const SURVEY_FIRST_SOCKET: u16 = 1;
@@ -129,11 +135,20 @@ pub(crate) const SURVEY_FIRST_SOCKET: u16 = 1;
 pub(crate) const OPERATOR: BlockSize = BlockSize::new(16, 32);
 /// Socket numbers that an attempt of `nat` may use. Each attempt starts at a multiple of it.
 pub(crate) const ATTEMPT_SOCKETS: u16 = 256;
-/// Datagrams of an owner's surveys and negotiated attempts: a dozen visitors at once, then the widest search once a
-/// minute, as between members.
-pub(crate) const NEGOTIATION_RATE: Rate = Rate::per_second(32, 8192);
+/// Datagrams of an owner's surveys and negotiated attempts. The burst covers about 12 attempts. The rate covers one
+/// 2,048-port search a minute.
+pub(crate) const NEGOTIATION_RATE: Rate = Rate::per_second(NEGOTIATION_SECOND_COST, 8192);
+/// An attempt costs its subscriber at least this many datagrams a second, because only one attempt runs at a time.
+pub(crate) const NEGOTIATION_SECOND_COST: u64 = 32;
+/// One subscriber gets a quarter of [`NEGOTIATION_RATE`]. Even if the largest attempt overdraws it, the total has a rest.
+pub(crate) const SOURCE_NEGOTIATION_RATE: Rate = Rate::per_second(NEGOTIATION_SECOND_COST / 4, 2048);
+/// Probes of a visitor's negotiated attempts, whose target the owner can choose freely. The burst covers the
+/// escalation to the widest search.
+pub(crate) const UPGRADE_RATE: Rate = Rate::per_second(4, 4096);
 /// Spare sockets that carry the paths of an owner's visitors. Further visitors stay relayed.
 pub(crate) const HELD_SOCKETS_MAX: u16 = 128;
+/// Such sockets for the visitors of one subscriber, so that it leaves room for others.
+pub(crate) const SOURCE_HELD_SOCKETS_MAX: usize = HELD_SOCKETS_MAX as usize / 8;
 /// Such a socket is closed after this time without a ping. Its connection has ended by then.
 pub(crate) const HELD_SOCKET_TIMEOUT: Duration = Duration::from_millis(IDLE_TIMEOUT_MS as u64);
 /// Spare sockets get 1/N of the open files. With the usual limit of 1024, that is enough for an attempt.

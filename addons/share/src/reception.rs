@@ -111,11 +111,12 @@ pub(crate) async fn admit(
     // The lookup uses a hash, so its duration reveals nothing about the secret.
     let shared = shares.find(&share_id(&secret.to_be_bytes()));
     let shared = shared.filter(|shared| u128::from_be_bytes(shared.share.secret) == secret);
-    let visit = shared
+    let mut visit = shared
         .ok_or(Refusal::Unknown)
         .and_then(|shared| if is_paused() { Err(shared.end().unwrap_or(Refusal::Busy)) } else { Ok(shared) })
         .and_then(|shared| shares.admit(&shared, visitor.to_be_bytes(), from, PathKind::of(path)))
         .inspect_err(|&reason| refuse(&connection, reason))?;
+    visit.attach(&connection);
     quic::raise_limits(&connection, visit.shared.share.protocol);
     answer.write_all(&[0]).await?;
     Ok((connection, visit))

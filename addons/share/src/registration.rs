@@ -136,17 +136,21 @@ impl Registrations {
             let signature = SigningKey::from_bytes(&key.0).sign(&request.encode(&[])).to_bytes();
             agent.network.socket.send(gateway, &request.encode(&[&key.public()[..], &signature].concat()));
         } else if message.kind == Kind::Registered {
-            if self.confirmed.borrow_mut().insert((gateway, message.id), Instant::now()).is_none() {
-                tracing::info!("registered at the gateway {gateway}");
-            }
-            // Some NATs use a different port for each gateway, and the location must not alternate between
-            // those ports.
-            if message.address.is_ipv4()
-                && may_refer(gateway, message.address)
-                && self.gateways(message.id).first() == Some(&gateway)
-            {
-                self.reflexive.set(Some(message.address).filter(|address| !is_in_mesh(address.ip())));
-            }
+            self.confirm(gateway, message);
+        }
+    }
+
+    fn confirm(&self, gateway: SocketAddr, message: Message) {
+        if self.confirmed.borrow_mut().insert((gateway, message.id), Instant::now()).is_none() {
+            tracing::info!("registered at the gateway {gateway}");
+        }
+        // Some NATs use a different port for each gateway, and the location must not alternate between
+        // those ports.
+        if message.address.is_ipv4()
+            && may_refer(gateway, message.address)
+            && self.gateways(message.id).first() == Some(&gateway)
+        {
+            self.reflexive.set(Some(message.address).filter(|address| !is_in_mesh(address.ip())));
         }
     }
 }
@@ -192,6 +196,7 @@ fn addresses(records: &Records, own_id: &str) -> BTreeMap<String, SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::traversal::tests::{GATEWAYS, ID, public};
 
     #[test]
     fn a_link_waits_until_a_new_agent_knows_the_gateways() {
@@ -202,5 +207,17 @@ mod tests {
         assert!(!registrations.is_pending(id));
         registrations.announced.send_replace([("192.0.2.1:7890".parse().unwrap(), true)].into());
         assert!(registrations.is_pending(id));
+    }
+
+    #[test]
+    fn a_gateway_on_the_internet_cannot_put_a_lan_address_into_links() {
+        let registrations = Registrations::default();
+        registrations.candidates.replace(vec![GATEWAYS[0]]);
+        let report = |address| {
+            registrations.confirm(GATEWAYS[0], Message { address, ..Message::new(Kind::Registered, ID, 0) });
+            registrations.reflexive()
+        };
+        assert_eq!(report("192.168.1.1:53".parse().unwrap()), None);
+        assert_eq!(report(public(21)), Some(public(21)));
     }
 }

@@ -20,7 +20,7 @@ use crate::network::mailbox;
 use crate::poll_while;
 use crate::responder::{Output, Owner, Responder};
 use crate::shares::Shared;
-use crate::traversal::Local;
+use crate::traversal::{Local, Route};
 
 /// Takes the ID of a mailbox, and an address from it.
 type Announcements = mpsc::Sender<(RendezvousId, SocketAddr)>;
@@ -112,8 +112,8 @@ impl Owner for Agent {
         self.shares.is_open(id)
     }
 
-    fn has_visitor(&self, id: RendezvousId, from: IpAddr) -> bool {
-        self.shares.has_visitor(id, from)
+    fn has_visitor(&self, id: RendezvousId, route: Route) -> bool {
+        self.shares.has_visitor(id, self.network.socket.path(route))
     }
 
     fn gateways(&self, id: RendezvousId) -> Vec<SocketAddr> {

@@ -3,6 +3,7 @@
 //! Anyone can cause an introduction, so it sends only a few probes. A negotiated attempt may send thousands. It needs
 //! an admitted visitor, and only one runs at a time.
 
+mod budget;
 mod negotiation;
 #[cfg(test)]
 mod tests;
@@ -26,9 +27,9 @@ pub(crate) trait Owner {
     fn knows(&self, id: RendezvousId) -> bool;
     /// Whether a share with this ID has not ended.
     fn is_open(&self, id: RendezvousId) -> bool;
-    /// Whether a visitor from this address is connected to a share with this ID.
-    fn has_visitor(&self, id: RendezvousId, from: IpAddr) -> bool;
-    /// The gateways at which this ID is registered.
+    /// Whether the connection of an admitted visitor to a share with this ID now uses this route.
+    fn has_visitor(&self, id: RendezvousId, route: Route) -> bool;
+    /// The gateways that the location of this ID may name. They are those of admins, if one of these works.
     fn gateways(&self, id: RendezvousId) -> Vec<SocketAddr>;
     /// The main socket's address as a gateway has last seen it.
     fn reflexive(&self) -> Option<SocketAddr>;
@@ -50,7 +51,7 @@ pub(crate) struct Responder {
     /// The token of each Pong.
     run: u64,
     introduced: BTreeSet<(Origin, SocketAddr)>,
-    /// Their attempts, by deadline.
+    /// The attempt for each entry of `introduced`, ordered by its next deadline.
     introductions: BTreeMap<(Instant, Origin, SocketAddr), Attempt>,
     negotiator: Negotiator,
     actions: Actions,
@@ -64,7 +65,7 @@ enum Origin {
 }
 
 impl Responder {
-    /// `run` is public, and `seed` is not.
+    /// Each Pong contains `run`, so do not derive `seed` from it.
     pub(crate) fn new(run: u64, seed: u64) -> Self {
         Self {
             run,

@@ -9,12 +9,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::rc::Rc;
 
 use anyhow::{Context, Result};
 use ed25519_dalek::SigningKey;
+use quinn::Connection;
 use sdk::durable;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
@@ -58,6 +59,8 @@ pub(crate) struct Shared {
     pub(crate) is_listed: Cell<Option<bool>>,
     /// The state of the tunnel for browsers after its first attempt. An error is a sentence for the user.
     pub(crate) tunnel: RefCell<Option<Result<(), String>>>,
+    /// The QUIC connections of the current visits, by their stable IDs.
+    connections: RefCell<BTreeMap<usize, Connection>>,
     ending: Notify,
 }
 
@@ -119,12 +122,12 @@ impl Shares {
         self.all.borrow().iter().any(|shared| shared.rendezvous == id && shared.end().is_none())
     }
 
-    /// Whether a visitor from this address is connected to a share with this ID.
-    pub(crate) fn has_visitor(&self, id: RendezvousId, from: IpAddr) -> bool {
-        let is_connected = |entry: &VisitEntry| entry.address == from && entry.connections > 0;
+    /// Whether the connection of an admitted visitor to a share with this ID now uses this address or alias.
+    pub(crate) fn has_visitor(&self, id: RendezvousId, path: SocketAddr) -> bool {
+        let uses_path = |connection: &Connection| connection.remote_address() == path;
         let all = self.all.borrow();
         all.iter()
-            .any(|shared| shared.rendezvous == id && shared.history.borrow().visits.iter().any(is_connected))
+            .any(|shared| shared.rendezvous == id && shared.connections.borrow().values().any(uses_path))
     }
 
     /// The key for a new share. A link locates the owner while its key is in use, so a private share gets a
@@ -226,6 +229,7 @@ impl Shared {
             has_tried_dht: Cell::new(false),
             is_listed: Cell::new(None),
             tunnel: RefCell::default(),
+            connections: RefCell::default(),
             ending: Notify::new(),
             share,
         })
@@ -344,7 +348,7 @@ impl RendezvousKey {
 }
 
 impl PathKind {
-    pub(crate) fn of(path: std::net::SocketAddr) -> Self {
+    pub(crate) fn of(path: SocketAddr) -> Self {
         if crate::socket::is_relayed(path) { Self::Relayed } else { Self::Direct }
     }
 

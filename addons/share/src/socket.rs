@@ -6,6 +6,8 @@
 
 mod endpoint;
 mod spares;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -143,12 +145,17 @@ impl Socket {
     /// datagram too early may move its host to another port (docs/internals/paths.md).
     fn send_opener(&self, id: SocketId, to: SocketAddr, datagram: &[u8], ttl: u8) {
         let paths = self.paths();
-        if let Some(socket) = if id == SocketId::MAIN { Some(&self.udp) } else { paths.spares.get(id) }
-            && let Ok(usual) = socket.ttl()
-            && socket.set_ttl(ttl.into()).is_ok()
+        let socket = if id == SocketId::MAIN { Some(&self.udp) } else { paths.spares.get(id) };
+        let Some(socket) = socket.map(SockRef::from) else { return };
+        // A dual-stack socket has one limit for each IP version.
+        let usual = if to.is_ipv4() { socket.ttl_v4() } else { socket.unicast_hops_v6() };
+        let set =
+            |hops| if to.is_ipv4() { socket.set_ttl_v4(hops) } else { socket.set_unicast_hops_v6(hops) };
+        if let Ok(usual) = usual
+            && set(ttl.into()).is_ok()
         {
-            let _lost = SockRef::from(socket).send_to(datagram, &to.into());
-            let _was_valid = socket.set_ttl(usual);
+            let _lost = socket.send_to(datagram, &to.into());
+            let _was_valid = set(usual);
         }
     }
 

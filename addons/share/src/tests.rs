@@ -87,15 +87,37 @@ fn a_gateway_that_invents_visitors_blocks_no_other_path() {
     assert!(entrance.acquire(honest, host(0)).is_some() && entrance.acquire(None, host(0)).is_some());
 }
 
-#[test]
-fn only_a_connected_visitor_counts_as_admitted() {
+#[tokio::test]
+async fn an_admitted_visitor_counts_only_on_the_current_path_of_its_connection() {
     let (_folder, shares) = shares();
-    let shared = shares.add(share()).unwrap();
-    let visit = shares.admit(&shared, [0; 16], host(1), PathKind::Relayed).unwrap();
-    assert!(shares.has_visitor(shared.rendezvous, host(1)));
-    assert!(!shares.has_visitor(shared.rendezvous, host(2)) && !shares.has_visitor([0; 8], host(1)));
+    let id = shares.add(share()).unwrap().rendezvous;
+    let loopback = "127.0.0.1:0".parse().unwrap();
+    let owner = quinn::Endpoint::server(quic::server([&share()].into_iter()).unwrap(), loopback).unwrap();
+    let visitor = quinn::Endpoint::client(loopback).unwrap();
+    let enter = async {
+        let config = quic::client(share().key().verifying_key().to_bytes()).unwrap();
+        let name = quic::server_name(&share().secret);
+        let connection =
+            visitor.connect_with(config, owner.local_addr().unwrap(), &name).unwrap().await.unwrap();
+        let (mut request, mut answer) = connection.open_bi().await.unwrap();
+        request.write_all(&[share().secret; 2].concat()).await.unwrap();
+        answer.read_exact(&mut [0]).await.unwrap();
+        connection
+    };
+    let admit = async { reception::admit(&shares, owner.accept().await.unwrap(), host(1), || false).await };
+    let (outer, admitted) = tokio::join!(enter, admit);
+    let (inner, visit) = admitted.unwrap();
+    let first = visitor.local_addr().unwrap();
+    assert!(shares.has_visitor(id, first) && !shares.has_visitor([0; 8], first));
+
+    visitor.rebind(std::net::UdpSocket::bind("127.0.0.2:0").unwrap()).unwrap();
+    let second = visitor.local_addr().unwrap();
+    let (mut stream, _answer) = outer.open_bi().await.unwrap();
+    stream.write_all(&[0]).await.unwrap();
+    let _received = inner.accept_bi().await.unwrap();
+    assert!(shares.has_visitor(id, second) && !shares.has_visitor(id, first));
     drop(visit);
-    assert!(!shares.has_visitor(shared.rendezvous, host(1)));
+    assert!(!shares.has_visitor(id, second));
 }
 
 #[test]

@@ -66,8 +66,8 @@ pub(crate) struct WebLink {
 
 /// The domain and addresses at which browsers reach a gateway.
 #[derive(Serialize, Deserialize)]
-struct Offer {
-    domain: String,
+pub(crate) struct Offer {
+    pub(crate) domain: String,
     is_wildcard: bool,
     port: u16,
     addresses: Vec<IpAddr>,

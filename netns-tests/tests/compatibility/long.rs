@@ -140,6 +140,12 @@ fn the_add_ons_of_both_versions_work_together() {
         let _ = from.hopmesh(&["topic", "publish", "--retain", &name, "hello"]).ok();
         await_output(to, &format!("topic subscribe --count 1 {name}"), "hello");
 
+        let session = format!("mosquitto_sub -c -i logger -q 2 -t log/{name}");
+        let _ = to.run(&words(&format!("{session} -E"))).ok();
+        let publish = format!("mosquitto_pub -q 2 -t log/{name} -m stored --will-topic gone --will-payload x");
+        let _ = from.run(&words(&publish)).ok();
+        assert_eq!(to.run(&words(&format!("{session} -C 1"))).ok(), "stored\n");
+
         from.json(&["work", "run", &name, "--", "/bin/true"]);
         await_output(to, "work list", &name);
 
@@ -184,15 +190,15 @@ fn visitors_owners_and_gateways_of_both_versions_work_together() {
     }
 }
 
-/// The gateway is not an admin, so a new owner verifies it, even if it is old.
+/// The gateway is an admin, because a new owner refuses other old gateways.
 #[test]
 fn links_for_browsers_work_between_both_versions() {
     for [owner, gateway] in [[Old, New], [New, Old]] {
         let internet = Internet::new();
         let owner = owner.install(internet.public("owner"));
         let gateway = gateway.install(internet.public("gateway"));
-        owner.up();
-        gateway.join(&owner.invite(&[]));
+        gateway.up();
+        owner.join(&gateway.invite(&[]));
         let [sharing, serving] = [&owner, &gateway].map(Member::start);
         let _running =
             (sharing.dns(address(&gateway)), sharing.serve("8080"), serving.install(DOMAIN, 0).ok());
@@ -202,26 +208,18 @@ fn links_for_browsers_work_between_both_versions() {
     }
 }
 
+/// An impostor can pretend to be old, and can share its public address with the domain's real web server.
 #[test]
-fn an_impostor_gains_nothing_by_being_old() {
+fn an_old_gateway_that_is_not_an_admin_gets_no_new_link() {
     let internet = Internet::new();
-    let [owner, site] = ["owner", "site"].map(|name| internet.public(name));
-    let impostor = Old.install(internet.public("impostor"));
+    let owner = internet.public("owner");
+    let gateway = Old.install(internet.public("gateway"));
     owner.up();
-    impostor.join(&owner.invite(&[]));
-    let [sharing, mut serving] = [&owner, &impostor].map(Member::start);
-    sharing.sign(DOMAIN, 0);
-    sharing.trust(&owner);
-    let _ = serving.install(DOMAIN, 0).ok();
-    let command = format!("web --port 8080 --https {DOMAIN}");
-    let dns = sharing.dns(address(&impostor));
-    sharing.explains(&command, "no certificate that this machine trusts");
-
-    drop(dns);
-    let _dns = sharing.dns(address(&site));
-    serving.agent.kill();
-    let _lying = Share::start(&impostor, &[], &["--public-address", &address(&site).to_string()]);
-    sharing.explains(&command, "does not reach it at the domain's address");
+    gateway.join(&owner.invite(&[]));
+    let [sharing, serving] = [&owner, &gateway].map(Member::start);
+    let _running = (sharing.dns(address(&gateway)), serving.install(DOMAIN, 0).ok());
+    sharing.trust(&gateway);
+    sharing.explains(&format!("web --port 8080 --https {DOMAIN}"), "too old to prove its certificate");
 }
 
 fn pairs<'n>(nodes: &[&'n Node]) -> Vec<(&'n Node, &'n Node)> {

@@ -100,3 +100,26 @@ fn two_symmetric_nats_are_bypassed_over_ipv6() {
     visitor.await_output("direct");
     visitor.must_echo();
 }
+
+/// The connection moves to the new address without a new admission.
+#[test]
+fn a_visitor_negotiates_again_after_a_change_of_its_address() {
+    let internet = Internet::new();
+    let [anchor] = internet.anchors(["anchor"]);
+    let homes = [LinuxOpenInput, SymSeq].map(|kind| internet.home(plan(kind)));
+    let owner = homes[0].machine("owner");
+    let friend = homes[1].machine("friend");
+    let _gateway = Share::start(&anchor, &[], &[]);
+    let (_echo, agent) = join(&owner, &anchor);
+    let link = agent.create(&["web", "--port", "8000"]);
+    let visitor = await_direct(Visitor::open(&friend, &link, &[]), &friend, &link);
+    let stream = visitor.must_echo();
+    homes[1].renumber();
+    Echo::check(&stream, b"still there");
+    let is_direct_again = |text: &str| (text.matches("direct").count() >= 2).then_some(());
+    assert!(
+        visitor.process.wait_stdout(2 * DEADLINE, is_direct_again).is_some(),
+        "{}",
+        visitor.process.stdout()
+    );
+}

@@ -1,20 +1,27 @@
 //! Hostile visitors and members against the owner of a share, and the owner's privacy.
 
 use std::io::{Read, Write};
-use std::net::{TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 
 use netns_tests::{AddOn, DEADLINE, Echo, Internet, Machine, NatKind, Share, Visitor, wait_until};
 
 const WEB: [&str; 3] = ["web", "--port", "8000"];
 
-fn decode(machine: &Machine, link: &str) -> Vec<u8> {
+pub(super) fn decode(machine: &Machine, link: &str) -> Vec<u8> {
     let script = format!("echo {} | base32 -d | od -An -vtu1", link[9..].to_uppercase());
     machine.run(&["sh", "-c", &script]).ok().split_whitespace().filter_map(|byte| byte.parse().ok()).collect()
 }
 
 fn contains_address(bytes: &[u8], machine: &Machine) -> bool {
     machine.underlay4().is_some_and(|ip| bytes.windows(4).any(|window| window == ip.octets()))
+}
+
+/// Makes an address look like one of this machine in another Hopmesh network.
+pub(super) fn add_mesh_address(machine: &Machine, ip: Ipv4Addr) {
+    let script =
+        format!("ip link add hm-other type veth peer name unused; ip address add {ip}/32 dev hm-other");
+    let _ = machine.run(&["sh", "-ec", &script]).ok();
 }
 
 fn await_gateway(owner: &Machine, gateway: &Machine) {
@@ -42,6 +49,30 @@ fn a_visitor_cannot_use_up_the_files_of_the_agent() {
     assert!(!held.is_empty());
     visitor.must_echo();
     owner.json(&["share", "stop", "web"]);
+}
+
+#[test]
+fn a_udp_visitor_cannot_use_up_the_files_of_the_agent() {
+    let internet = Internet::new();
+    let [owner, hostile, friend] = ["owner", "hostile", "friend"].map(|name| internet.public(name));
+    owner.up();
+    let _echo = Echo::start(&owner, 8000);
+    let _agent = AddOn::start(&owner, &["prlimit", "--nofile=64"], &["share", "run", "--no-dht"]);
+    let link = owner.json(&["share", "game", "--port", "8000", "--udp"])["link"].take();
+    let [greedy, visitor] = [&hostile, &friend].map(|at| Visitor::open(at, link.as_str().unwrap(), &[]));
+    let client = |machine: &Machine, address| {
+        let socket = machine.enter(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
+        socket.connect(address).and_then(|()| socket.set_read_timeout(Some(DEADLINE))).unwrap();
+        socket.send(b"x").unwrap();
+        socket
+    };
+    let held: Vec<_> = (0..64).map(|_| client(&hostile, greedy.address)).collect();
+    // The second answer shows that the agent has handled all earlier datagrams.
+    held[0].send(b"x").unwrap();
+    for socket in [&held[0], &held[0], &client(&friend, visitor.address)] {
+        socket.recv(&mut [0]).expect("the service must answer");
+    }
+    owner.json(&["share", "stop", "game"]);
 }
 
 #[test]
@@ -115,11 +146,7 @@ fn a_stopped_link_no_longer_locates_the_owner() {
 fn a_link_never_contains_an_address_of_a_mesh_interface() {
     let internet = Internet::new();
     let [anchor, owner] = internet.anchors(["anchor", "owner"]);
-    let script = format!(
-        "ip link add hm-other type veth peer name unused; ip address add {}/32 dev hm-other",
-        owner.underlay4().unwrap()
-    );
-    let _ = owner.run(&["sh", "-ec", &script]).ok();
+    add_mesh_address(&owner, owner.underlay4().unwrap());
     let _gateway = Share::start(&anchor, &[], &[]);
     await_gateway(&owner, &anchor);
     let agent = Share::start(&owner, &[], &[]);

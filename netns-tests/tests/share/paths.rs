@@ -7,6 +7,8 @@ use netns_tests::{
     wait_until,
 };
 
+use super::hostile::{add_mesh_address, decode};
+
 /// From the start of `open` to the service's first answer.
 const OPENED: Duration = Duration::from_secs(3);
 const WEB: [&str; 3] = ["web", "--port", "8000"];
@@ -39,6 +41,18 @@ fn fifty_visitors(internet: &Internet, kind: NatKind, agent: &Share<'_>) {
     assert_eq!(visits.iter().filter(|visit| visit["connections"] != 0).count(), 50);
 }
 
+/// With an exit, a DHT node on that exit reports the owner's mesh address.
+fn hides_a_mesh_address_from_the_dht(home: &Router, owner: &Machine, agent: &Share<'_>) {
+    let is_named = || {
+        let list = agent.list();
+        let link = list.as_array().and_then(|all| all.last()?["link"].as_str()).expect("the share is listed");
+        decode(owner, link).windows(4).any(|window| window == home.wan4().octets())
+    };
+    assert!(is_named(), "the link must have the address that the DHT reports");
+    add_mesh_address(owner, home.wan4());
+    assert!(!is_named(), "the link must not have a mesh address");
+}
+
 /// One test, because the DHT takes long to start.
 #[test]
 fn the_dht_connects_two_homes_without_a_public_member() {
@@ -48,7 +62,7 @@ fn the_dht_connects_two_homes_without_a_public_member() {
         (NatKind::LinuxOpenInput, Implementation::Libtorrent),
         (NatKind::PortRestricted, Implementation::Ours),
     ] {
-        let [(_home, owner), (_other, friend)] =
+        let [(home, owner), (_other, friend)] =
             ["owner", "friend"].map(|name| behind(&internet, kind, &format!("{name}{}", entry as u8)));
         owner.up();
         let _echo = Echo::start(&owner, 8000);
@@ -66,6 +80,7 @@ fn the_dht_connects_two_homes_without_a_public_member() {
         assert!(late.stderr.contains("stopped sharing"), "{late:?}");
         if kind == NatKind::PortRestricted {
             fifty_visitors(&internet, kind, &agent);
+            hides_a_mesh_address_from_the_dht(&home, &owner, &agent);
         }
     }
 }

@@ -6,11 +6,12 @@
 use std::io;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
+use rustls_native_certs::CertificateResult;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
-use tokio_rustls::{TlsConnector, client, server};
+use tokio_rustls::rustls::{CertificateError as Fault, ClientConfig, Error, RootCertStore};
+use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use tokio_util::either::Either;
 
 use crate::{Certificate, Secret};
@@ -21,7 +22,11 @@ const START_TLS: [u8; 16] = *b"hopshare1 verify";
 pub(crate) const OWNER_ALPN: &[u8] = b"hopshare-gateway/1";
 
 /// The certificate authorities that an owner trusts.
-pub struct Authorities(pub(crate) RootCertStore);
+pub struct Authorities {
+    pub(crate) roots: RootCertStore,
+    /// The first error in reading the list. It may be the reason why an authority is missing.
+    pub(crate) read_error: Option<String>,
+}
 
 impl Authorities {
     /// Reads the system's list, or the one that `SSL_CERT_FILE` or `SSL_CERT_DIR` names.
@@ -29,10 +34,16 @@ impl Authorities {
     /// # Errors
     /// If the list is missing or empty.
     pub fn of_system() -> Result<Self> {
+        Self::new(rustls_native_certs::load_native_certs())
+    }
+
+    pub(crate) fn new(loaded: CertificateResult) -> Result<Self> {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        ensure!(!roots.is_empty(), "this machine trusts no certificate authority: install ca-certificates");
-        Ok(Self(roots))
+        roots.add_parsable_certificates(loaded.certs);
+        let read_error = loaded.errors.first().map(ToString::to_string);
+        let remedy = remedy(read_error.as_deref(), "install ca-certificates");
+        ensure!(!roots.is_empty(), "this machine trusts no certificate authority: {remedy}");
+        Ok(Self { roots, read_error })
     }
 
     /// Makes a gateway prove that it may serve `host`. Returns the session for [`send_secret`].
@@ -47,16 +58,11 @@ impl Authorities {
         stream.write_all(&START_TLS).await?;
         let session = self.connect(host, vec![OWNER_ALPN.into()], stream).await?;
         let is_gateway = session.get_ref().1.alpn_protocol() == Some(OWNER_ALPN);
-        ensure!(is_gateway, "it has passed on the certificate of a web server, which is not its own");
+        ensure!(
+            is_gateway,
+            "it relayed the handshake to a web server, so it has not proved that it owns the certificate"
+        );
         Ok(session)
-    }
-
-    /// Checks that the web server at the other end may serve `host`.
-    ///
-    /// # Errors
-    /// If it may not.
-    pub async fn verify_site(self, host: &str, stream: impl AsyncRead + AsyncWrite + Unpin) -> Result<()> {
-        self.connect(host, vec![], stream).await.map(drop)
     }
 
     pub(crate) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
@@ -66,14 +72,52 @@ impl Authorities {
         stream: S,
     ) -> Result<client::TlsStream<S>> {
         #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is our only provider")]
-        let mut config = ClientConfig::builder().with_root_certificates(self.0).with_no_client_auth();
+        let mut config = ClientConfig::builder().with_root_certificates(self.roots).with_no_client_auth();
         config.alpn_protocols = protocols;
         let name = ServerName::try_from(host.to_owned())?;
-        TlsConnector::from(Arc::new(config)).connect(name, stream).await.context(
-            "it has no certificate that this machine trusts; if yours is from a private authority, add that to \
-             this machine's list",
-        )
+        TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|error| {
+            let advice = explain(&error, host, self.read_error.as_deref());
+            anyhow::Error::new(error).context(advice)
+        })
     }
+}
+
+/// The cause of a failed handshake, and its remedy.
+fn explain(error: &io::Error, host: &str, read_error: Option<&str>) -> String {
+    let Some(Error::InvalidCertificate(fault)) = error.get_ref().and_then(|cause| cause.downcast_ref())
+    else {
+        return "the TLS handshake with it has failed: try again, and read the log of hopmesh-share there"
+            .into();
+    };
+    match fault {
+        Fault::UnknownIssuer | Fault::BadSignature => {
+            let usual = "if yours is from a private authority, add that to this machine's list";
+            format!("it has no certificate that this machine trusts; {}", remedy(read_error, usual))
+        }
+        Fault::NotValidForName | Fault::NotValidForNameContext { .. } => {
+            format!("its certificate is for another name: install one for {host} there")
+        }
+        Fault::Expired | Fault::ExpiredContext { .. } => {
+            "its certificate has expired by this machine's clock: renew it there, or correct the clock".into()
+        }
+        Fault::NotValidYet | Fault::NotValidYetContext { .. } => {
+            "its certificate is not valid yet by this machine's clock: correct the clock".into()
+        }
+        Fault::Other(other) if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) => {
+            "its certificate is that of an authority: create a self-signed one with `openssl req -x509 -addext \
+             basicConstraints=CA:FALSE`"
+                .into()
+        }
+        _ => "its certificate is not valid for a TLS server: install another one there".into(),
+    }
+}
+
+/// The remedy for a missing authority.
+fn remedy(read_error: Option<&str>, usual: &str) -> String {
+    read_error.map_or_else(
+        || usual.into(),
+        |error| format!("make its list readable, or correct SSL_CERT_FILE or SSL_CERT_DIR ({error})"),
+    )
 }
 
 /// Sends the secret of a share, and waits for the gateway's confirmation.
@@ -94,13 +138,20 @@ pub async fn send_secret(
 /// # Errors
 /// If the connection breaks, or the owner rejects the certificate.
 pub async fn receive_secret<S: AsyncRead + AsyncWrite + Unpin>(
-    mut stream: S,
+    stream: S,
     certificate: &Certificate,
+) -> io::Result<(Secret, Either<S, server::TlsStream<S>>)> {
+    accept_secret(stream, &certificate.owner_acceptor).await
+}
+
+pub(crate) async fn accept_secret<S: AsyncRead + AsyncWrite + Unpin>(
+    mut stream: S,
+    acceptor: &TlsAcceptor,
 ) -> io::Result<(Secret, Either<S, server::TlsStream<S>>)> {
     let mut secret = Secret([0; 16]);
     stream.read_exact(&mut secret.0).await?;
     let mut stream = if secret.0 == START_TLS {
-        let mut session = certificate.owner_acceptor.accept(stream).await?;
+        let mut session = acceptor.accept(stream).await?;
         session.read_exact(&mut secret.0).await?;
         Either::Right(session)
     } else {

@@ -26,14 +26,18 @@ impl Authority {
     fn trusted(&self) -> Authorities {
         let mut roots = RootCertStore::empty();
         roots.add(self.0.der().clone()).unwrap();
-        Authorities(roots)
+        Authorities { roots, read_error: None }
     }
 
     /// A certificate that expires in this year, and its key, in PEM format.
     fn issue_pem(&self, name: &str, year: i32) -> [String; 2] {
-        let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new([name.to_owned()]).unwrap();
         params.not_after = date_time_ymd(year, 1, 1);
+        self.sign(&params)
+    }
+
+    fn sign(&self, params: &CertificateParams) -> [String; 2] {
+        let key = KeyPair::generate().unwrap();
         [
             pem("CERTIFICATE", params.signed_by(&key, &self.0).unwrap().der()),
             pem("PRIVATE KEY", key.serialized_der()),

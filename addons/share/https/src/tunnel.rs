@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use http_body_util::Empty;
 use hyper::body::Incoming;
+use hyper::header::HeaderValue;
 use hyper::service::service_fn;
 use hyper::upgrade::{self, Upgraded};
 use hyper::{Request, Response, StatusCode, client, server};
@@ -96,7 +97,8 @@ async fn accept<T: 'static>(
     admit: impl AsyncFn(Browser) -> Result<(TcpStream, T), Denial>,
     closed: CancellationToken,
 ) -> Result<(), Denial> {
-    let (service, guard) = admit(parse_browser(&request).ok_or(Denial::Unknown)?).await?;
+    let browser = request.headers().get(BROWSER).and_then(parse_browser).ok_or(Denial::Unknown)?;
+    let (service, guard) = admit(browser).await?;
     spawn_local(async move {
         let _ended = closed.run_until_cancelled(carry(request, service)).await;
         drop(guard);
@@ -122,8 +124,8 @@ async fn carry(request: Request<Incoming>, mut service: TcpStream) -> io::Result
     }
 }
 
-fn parse_browser(request: &Request<Incoming>) -> Option<Browser> {
-    let (id, address) = request.headers().get(BROWSER)?.to_str().ok()?.split_once(' ')?;
+pub(crate) fn parse_browser(header: &HeaderValue) -> Option<Browser> {
+    let (id, address) = header.to_str().ok()?.split_once(' ')?;
     Some(Browser { id: Token::parse(id)?.0, address: address.parse().ok()? })
 }
 

@@ -26,7 +26,7 @@ pub(super) struct Schedule {
     sequence: i64,
     is_stopped: bool,
     /// The time from which we probe the owner's NAT without having received a punch.
-    pub(super) blind_from: Option<Instant>,
+    pub(super) probe_without_punch_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,7 +38,7 @@ enum Step {
 impl Schedule {
     pub(super) fn new(start: Instant) -> Self {
         let due = Step::Due(start);
-        Self { lookup: due, announcement: due, sequence: 0, is_stopped: false, blind_from: None }
+        Self { lookup: due, announcement: due, sequence: 0, is_stopped: false, probe_without_punch_at: None }
     }
 }
 
@@ -69,7 +69,7 @@ impl Finder {
             location.gateways = old.gateways;
         }
         self.location = Location { nodes: old.nodes, ..location };
-        self.dht.blind_from = None;
+        self.dht.probe_without_punch_at = None;
         self.introduction = None;
         self.next_ping = now;
     }
@@ -82,8 +82,8 @@ impl Finder {
     /// punch arrives then, but the owner's NAT may accept our probes.
     pub(crate) fn handle_announced(&mut self, reflexive: Option<SocketAddrV4>, now: Instant) {
         self.dht.announcement = Step::Due(now + self.lookup_pause(now));
-        let first = self.dht.blind_from.unwrap_or(now + PUNCH_TIMEOUT);
-        self.dht.blind_from = reflexive.is_none().then_some(first);
+        let first = self.dht.probe_without_punch_at.unwrap_or(now + PUNCH_TIMEOUT);
+        self.dht.probe_without_punch_at = reflexive.is_none().then_some(first);
     }
 
     pub(super) fn poll_dht(&mut self, now: Instant) -> Option<Output> {

@@ -1,8 +1,12 @@
 use std::time::Duration;
 
+use nat::{EscalationLevel, Side};
+use wire::{Candidate, Dependence, NatProfile, Ports};
+
 use super::*;
 use crate::limits::{LOOKUP_PAUSE, LOOKUP_PAUSE_MAX, PORT};
 use crate::location::Record;
+use crate::traversal::Offer;
 use crate::traversal::tests::{GATEWAYS, ID, public};
 
 const GATEWAY: SocketAddr = GATEWAYS[0];
@@ -225,9 +229,46 @@ fn neither_an_entry_nor_its_record_directs_a_measurement_into_the_lan() {
 
 #[test]
 fn a_measurement_does_not_survey_the_nat() {
-    for (purpose, hellos) in [(Purpose::Measurement, 3), (Purpose::Visit, 4)] {
+    for (purpose, hellos) in [(Purpose::Measurement, 3), (Purpose::Visit, 6)] {
         let mut test = Test::new(with_gateway(), purpose);
         test.finder.handle_message(RELAYED, Message { kind: Kind::Pong, ..test.finder.ping }, &[], test.now);
         assert_eq!(test.run(3 * SECOND).sent, vec![(Route::main(GATEWAY), Kind::Hello); hellos]);
     }
+}
+
+#[test]
+fn an_owner_with_ever_new_offers_cannot_keep_its_visitor_probing() {
+    let mut test = Test::visit(with_gateway());
+    let strict = Dependence::AddressAndPortDependent;
+    let ports = Ports::Sequential { step: 1 };
+    let profile = NatProfile { mapping: strict, filtering: strict, ports, ..NatProfile::default() };
+    let end = test.now + 3600 * SECOND;
+    let mut victims = (30..90).map(public).cycle();
+    let mut probes = 0;
+    test.finder.handle_local(Local { port: PORT, public: vec![] });
+    while test.now < end {
+        let output = test.finder.poll_output(test.now);
+        if let Output::Wait(deadline) = output {
+            test.now = deadline;
+        }
+        let Output::Socket(Action::Send { route, datagram, .. }) = output else { continue };
+        let (message, payload) = Message::decode(&datagram).unwrap();
+        let mut answer =
+            |message, payload: &[u8]| test.finder.handle_message(route, message, payload, test.now);
+        if message.kind == Kind::Hello {
+            answer(Message { kind: Kind::Cookie, address: VISITOR, ..message }, &[]);
+        } else if message.kind == Kind::Offer {
+            let side = Side { profile, public: victims.next().and_then(Candidate::new), ..Side::default() };
+            let attempt = Offer::decode(payload, GATEWAY).unwrap().attempt;
+            answer(
+                message,
+                &Offer { attempt, is_answer: true, level: EscalationLevel::Likely, side }.encode(),
+            );
+        } else if route == RELAYED {
+            answer(Message { kind: Kind::Pong, ..message }, &[]);
+        } else {
+            probes += 1;
+        }
+    }
+    assert!((4000..20_000).contains(&probes), "{probes} probes in an hour");
 }

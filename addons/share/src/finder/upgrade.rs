@@ -5,9 +5,12 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use nat::{Escalation, EscalationLevel, PunchParams, PunchResult, Side, SocketId, Step};
+use sdk::TokenBucket;
 use wire::SplitMix64;
 
-use crate::limits::{ATTEMPT_SOCKETS, OFFER_DELAY, OFFER_PAUSE_MAX, OFFER_TIMEOUT, PUNCH_DELAY};
+use crate::limits::{
+    ATTEMPT_SOCKETS, OFFER_DELAY, OFFER_PAUSE_MAX, OFFER_TIMEOUT, PUNCH_DELAY, UPGRADE_RATE,
+};
 use crate::message::{Kind, Message};
 use crate::traversal::{Action, Actions, Attempt, Local, Offer, Progress, Route, Survey};
 
@@ -21,6 +24,10 @@ pub(super) struct Upgrade {
     stage: Stage,
     /// The pause after the next offer without an answer. The owner may be busy, or too old to know offers.
     pause: Duration,
+    /// Counts probes. The escalation alone is no limit, because it restarts whenever the owner's offer changes.
+    budget: TokenBucket,
+    /// The socket of the last direct path.
+    kept: SocketId,
 }
 
 enum Stage {
@@ -32,8 +39,6 @@ enum Stage {
         deadline: Instant,
     },
     Punching(Box<Running>),
-    /// These two NATs allow no direct path.
-    Hopeless,
 }
 
 struct Running {
@@ -53,19 +58,31 @@ impl Upgrade {
             escalation: Escalation::default(),
             stage: Stage::Idle(now),
             pause: OFFER_DELAY,
+            budget: TokenBucket::default(),
+            kept: SocketId::MAIN,
         }
     }
 
-    /// Ends the current stage, because the path has changed. Only the spare socket of the new path stays open.
+    /// Ends the current stage, because the path has changed. Only the socket of the last direct path stays open.
     pub(super) fn handle_route(&mut self, route: Option<Route>, actions: &mut Actions, now: Instant) {
-        if let (Stage::Punching(running), Some(Route::Direct { socket, address })) = (&mut self.stage, route)
-        {
-            running.attempt.punch.handle_success(socket, address);
-            running.attempt.advance(actions, now);
-            return self.finish(PunchResult::Won { socket, address }, now);
+        let mut result = PunchResult::Failed;
+        if let Some(Route::Direct { socket, address }) = route {
+            self.kept = socket;
+            result = PunchResult::Won { socket, address };
         }
-        actions.push_back(Action::Close { first: SocketId(1), count: 2 * ATTEMPT_SOCKETS });
-        self.finish(PunchResult::Failed, now);
+        for unused in [1..self.kept.0, self.kept.0 + 1..3 * ATTEMPT_SOCKETS] {
+            let count = unused.end.saturating_sub(unused.start);
+            actions.push_back(Action::Close { first: SocketId(unused.start), count });
+        }
+        self.finish(result, now);
+    }
+
+    /// Closes the socket of the last direct path, if that is a spare one.
+    pub(super) fn release_socket(&mut self, actions: &mut Actions) {
+        let first = std::mem::replace(&mut self.kept, SocketId::MAIN);
+        if first != SocketId::MAIN {
+            actions.push_back(Action::Close { first, count: 1 });
+        }
     }
 
     pub(super) fn handle_message(
@@ -108,10 +125,10 @@ impl Upgrade {
         let Route::Relayed { gateway, id, .. } = route else { return None };
         loop {
             match &mut self.stage {
-                Stage::Hopeless => return None,
                 Stage::Idle(deadline) | Stage::Offered { deadline, .. } if now < *deadline => {
                     return Some(*deadline);
                 }
+                Stage::Idle(_) if !self.budget.has(UPGRADE_RATE, 0, now) => self.back_off(now),
                 Stage::Idle(_) => {
                     let hello = Message::new(Kind::Hello, id, self.random.draw());
                     let survey = Survey::start(hello, gateway, gateways, self.local.clone(), actions, now);
@@ -150,16 +167,19 @@ impl Upgrade {
         self.escalation.handle_sides(&ours.side, &theirs, now);
         // The owner's side may be harder than the last one, and a hard attempt may not be due yet.
         let Some(strategy) = self.escalation.answer(ours.level, now) else {
-            let next = self.escalation.next_try();
-            self.stage = next.map_or(Stage::Hopeless, |time| Stage::Idle(time.max(now + OFFER_DELAY)));
+            // If the NATs seem to allow no direct path, a survey may have been wrong, or a NAT may change.
+            let next = self.escalation.next_try().unwrap_or(now + OFFER_PAUSE_MAX);
+            self.stage = Stage::Idle(next.max(now + OFFER_DELAY));
             return;
         };
         let step = Step { level: ours.level, strategy };
+        // Attempts alternate between two ranges of sockets, so that the last direct path can still recover.
+        let range = if self.kept.0 / ATTEMPT_SOCKETS == 1 { 2 } else { 1 };
         let params = PunchParams {
             ours: ours.side,
             theirs: theirs.clone(),
             strategy,
-            first_socket: SocketId(ATTEMPT_SOCKETS),
+            first_socket: SocketId(range * ATTEMPT_SOCKETS),
             seed: self.random.draw(),
             start: now + PUNCH_DELAY,
         };
@@ -180,6 +200,7 @@ impl Upgrade {
                 result,
             };
             tracing::debug!("{strategy}: {result:?} after {} probes", attempt.probes);
+            self.budget.charge(UPGRADE_RATE, attempt.probes.into(), now);
             self.escalation.handle_over(attempt, now);
         }
         self.stage = Stage::Idle(self.escalation.next_try().unwrap_or(now).max(now + OFFER_DELAY));

@@ -1,16 +1,18 @@
 //! The owner's half of a negotiated attempt, and the spare sockets that such attempts have won.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use nat::{PunchParams, PunchResult, Side, SocketId, strategy_on};
-use sdk::TokenBucket;
+use sdk::BlockSize;
 use wire::SplitMix64;
 
+use super::budget::Budget;
 use super::{Owner, punch};
 use crate::limits::{
-    ATTEMPT_SOCKETS, HELD_SOCKET_TIMEOUT, HELD_SOCKETS_MAX, NEGOTIATION_RATE, PUNCH_DELAY, ROUND_TRIP_MAX,
-    SURVEY_COST,
+    ATTEMPT_SOCKETS, HELD_SOCKET_TIMEOUT, HELD_SOCKETS_MAX, PUNCH_DELAY, ROUND_TRIP_MAX,
+    SOURCE_HELD_SOCKETS_MAX,
 };
 use crate::message::{Kind, Message};
 use crate::traversal::{Action, Actions, Attempt, Offer, Progress, Route, Survey};
@@ -19,20 +21,30 @@ pub(super) struct Negotiator {
     run: u64,
     random: SplitMix64,
     stage: Stage,
-    /// Counts datagrams, because each may cost our NAT a mapping.
-    budget: TokenBucket,
-    /// The spare sockets that carry paths, and the times at which they are closed without another ping.
-    held: BTreeMap<SocketId, Instant>,
+    budget: Budget,
+    held: BTreeMap<SocketId, Held>,
+}
+
+/// A spare socket that carries a path.
+struct Held {
+    /// The other end of the path. Only its pings renew the socket.
+    winner: SocketAddr,
+    subscriber: IpAddr,
+    /// The time at which the socket is closed without another ping.
+    end: Instant,
 }
 
 enum Stage {
     Idle,
     Surveying(Box<Request>, Box<Survey>),
-    Punching { nonce: u64, attempt: Box<Attempt> },
+    Punching(Box<Request>, Box<Attempt>),
 }
 
 /// An accepted offer.
+#[derive(Clone)]
 struct Request {
+    subscriber: IpAddr,
+    accepted: Instant,
     route: Route,
     header: Message,
     theirs: Offer,
@@ -41,7 +53,7 @@ struct Request {
 
 impl Negotiator {
     pub(super) fn new(run: u64, random: SplitMix64) -> Self {
-        Self { run, random, stage: Stage::Idle, budget: TokenBucket::default(), held: BTreeMap::new() }
+        Self { run, random, stage: Stage::Idle, budget: Budget::default(), held: BTreeMap::new() }
     }
 
     /// Handles a message with the ID of an open share.
@@ -54,8 +66,10 @@ impl Negotiator {
         actions: &mut Actions,
         now: Instant,
     ) {
-        if let (Kind::Ping, Route::Direct { socket, .. }) = (message.kind, route) {
-            self.held.entry(socket).and_modify(|end| *end = now + HELD_SOCKET_TIMEOUT);
+        if let (Kind::Ping, Route::Direct { socket, address }) = (message.kind, route)
+            && let Some(held) = self.held.get_mut(&socket).filter(|held| held.winner == address)
+        {
+            held.end = now + HELD_SOCKET_TIMEOUT;
         }
         match (&mut self.stage, message.kind, route) {
             (Stage::Idle, Kind::Offer, _) => {
@@ -66,8 +80,8 @@ impl Negotiator {
             {
                 survey.handle_cookie(route, message, payload, actions, now);
             }
-            (Stage::Punching { nonce, attempt }, Kind::Ping, Route::Direct { socket, address })
-                if message.nonce == *nonce =>
+            (Stage::Punching(request, attempt), Kind::Ping, Route::Direct { socket, address })
+                if message.nonce == request.header.nonce =>
             {
                 // Several paths may answer. The visitor chooses one, and repeats our token only there.
                 if message.token == self.run {
@@ -83,9 +97,9 @@ impl Negotiator {
     /// Queues the actions that are due, and returns the next deadline.
     pub(super) fn advance(&mut self, actions: &mut Actions, now: Instant) -> Option<Instant> {
         let deadline = self.advance_stage(actions, now);
-        let silent = self.held.extract_if(.., |_, end| *end <= now);
+        let silent = self.held.extract_if(.., |_, held| held.end <= now);
         actions.extend(silent.map(|(first, _)| Action::Close { first, count: 1 }));
-        self.held.values().copied().chain(deadline).min()
+        self.held.values().map(|held| held.end).chain(deadline).min()
     }
 
     fn accept(
@@ -98,17 +112,23 @@ impl Negotiator {
         now: Instant,
     ) -> Option<Stage> {
         let Route::Relayed { gateway, visitor, .. } = route else { return None };
-        if !owner.has_visitor(header.id, visitor.ip()) || !self.budget.has(NEGOTIATION_RATE, SURVEY_COST, now)
-        {
+        // A gateway can invent the visitor's address, so only the share's own gateways may cause a search.
+        let gateways = owner.gateways(header.id);
+        if !gateways.contains(&gateway) || !owner.has_visitor(header.id, route) {
             return None;
         }
         // Most probes go to the visitor's public address, which therefore must be the one that has the cookie.
         let is_genuine = |offer: &Offer| offer.side.aim().is_some_and(|aim| aim.ip() == visitor.ip());
         let theirs = Offer::decode(payload, gateway).filter(|offer| !offer.is_answer && is_genuine(offer))?;
-        let request = Request { route, header, theirs, first_socket: self.free_sockets()? };
-        self.budget.charge(NEGOTIATION_RATE, SURVEY_COST, now);
+        let subscriber = BlockSize::SUBSCRIBER.block_of(visitor.ip());
+        let first_socket = self.free_sockets()?;
+        let held = self.held.values().filter(|held| held.subscriber == subscriber).count();
+        if held >= SOURCE_HELD_SOCKETS_MAX || !self.budget.take_survey(subscriber, now) {
+            return None;
+        }
+        let request = Request { subscriber, accepted: now, route, header, theirs, first_socket };
         let hello = Message::new(Kind::Hello, header.id, self.random.draw());
-        let survey = Survey::start(hello, gateway, &owner.gateways(header.id), owner.local(), actions, now);
+        let survey = Survey::start(hello, gateway, &gateways, owner.local(), actions, now);
         Some(Stage::Surveying(request.into(), survey.into()))
     }
 
@@ -129,14 +149,17 @@ impl Negotiator {
                     Progress::Done(Some(ours)) => request.answer(ours, self.random.draw(), actions, now),
                     Progress::Done(None) => Stage::Idle,
                 },
-                Stage::Punching { attempt, .. } => match attempt.advance(actions, now) {
+                Stage::Punching(request, attempt) => match attempt.advance(actions, now) {
                     Progress::Wait(deadline) => return Some(deadline),
                     Progress::Done(result) => {
-                        self.budget.charge(NEGOTIATION_RATE, attempt.punch.probes().into(), now);
-                        if let PunchResult::Won { socket, .. } = result
+                        let subscriber = request.subscriber;
+                        let lasted = now.saturating_duration_since(request.accepted);
+                        self.budget.charge_attempt(subscriber, attempt.punch.probes().into(), lasted, now);
+                        if let PunchResult::Won { socket, address: winner } = result
                             && socket != SocketId::MAIN
                         {
-                            self.held.insert(socket, now + HELD_SOCKET_TIMEOUT);
+                            self.held
+                                .insert(socket, Held { winner, subscriber, end: now + HELD_SOCKET_TIMEOUT });
                         }
                         Stage::Idle
                     }
@@ -157,6 +180,6 @@ impl Request {
         tracing::debug!("negotiated with {:?}: {strategy}", theirs.aim());
         let start = now + round_trip / 2 + PUNCH_DELAY;
         let params = PunchParams { ours, theirs, strategy, first_socket: self.first_socket, seed, start };
-        Stage::Punching { nonce: self.header.nonce, attempt: Attempt::negotiated(params, punch()).into() }
+        Stage::Punching(self.clone().into(), Attempt::negotiated(params, punch()).into())
     }
 }

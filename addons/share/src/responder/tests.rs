@@ -1,10 +1,10 @@
 use std::time::Duration;
 
-use nat::{EscalationLevel, Side};
+use nat::{EscalationLevel, Side, SocketId};
 use wire::{Candidate, Dependence, NatProfile};
 
 use super::*;
-use crate::limits::ROUND_TRIP_MAX;
+use crate::limits::{HELD_SOCKET_TIMEOUT, ROUND_TRIP_MAX, SOURCE_HELD_SOCKETS_MAX};
 use crate::traversal::Offer;
 use crate::traversal::tests::{Facts, GATEWAYS, ID, public};
 
@@ -58,9 +58,26 @@ impl Test {
         let strict = Dependence::AddressAndPortDependent;
         let profile = NatProfile { mapping: strict, filtering: strict, ..NatProfile::default() };
         let side = Side { profile, public: Candidate::new(claimed), ..Side::default() };
-        let offer = Offer { attempt: 4, is_answer: false, level: EscalationLevel::Wide, side };
+        self.offer_side(route, side, EscalationLevel::Wide)
+    }
+
+    fn offer_side(&mut self, route: Route, side: Side, level: EscalationLevel) -> Option<Message> {
+        let offer = Offer { attempt: 4, is_answer: false, level, side };
         let header = Message { token: u64::MAX, ..Message::new(Kind::Offer, ID, 3) };
         self.receive(route, header, &offer.encode()).pop().map(|(_, hello, _)| hello)
+    }
+
+    /// Lets a visitor win an attempt on this spare socket. Returns whether the owner has accepted its offer.
+    fn win(&mut self, visitor: SocketAddr, socket: u16) -> bool {
+        let Some(hello) = self.offer(relayed(visitor), visitor) else { return false };
+        self.report(hello, self.owner.reflexive);
+        self.ping(visitor, socket);
+        true
+    }
+
+    fn ping(&mut self, address: SocketAddr, socket: u16) {
+        let ping = Message { token: 1, ..Message::new(Kind::Ping, ID, 3) };
+        self.receive(Route::Direct { socket: SocketId(socket), address }, ping, &[]);
     }
 
     fn report(&mut self, hello: Message, address: SocketAddr) -> Vec<Sent> {
@@ -139,8 +156,11 @@ fn a_visitor_cannot_keep_the_owner_searching() {
     let mut test = Test::new();
     let end = test.now + 10 * MINUTE;
     let mut probes = 0;
-    while test.now < end {
-        if let Some(hello) = test.offer(relayed(VISITOR), VISITOR) {
+    for visitor in (30..60).map(public).cycle() {
+        if test.now >= end {
+            break;
+        }
+        if let Some(hello) = test.offer(relayed(visitor), visitor) {
             test.report(hello, test.owner.reflexive);
         }
         probes += test.run(MINUTE).len();
@@ -154,5 +174,69 @@ fn an_offer_never_reveals_a_mesh_address() {
     let mut test = Test::new();
     let hello = test.offer(relayed(VISITOR), VISITOR).unwrap();
     assert_eq!(test.report(hello, (test.owner.mesh_ip, 1).into()), []);
-    assert_eq!(test.run(MINUTE), []);
+    assert!(
+        test.run(MINUTE).iter().all(|(_, message, _)| *message == hello),
+        "only the Hello may be repeated"
+    );
+}
+
+#[test]
+fn the_candidates_of_an_offer_get_only_five_probes() {
+    let mut test = Test::new();
+    let victims = [public(66), "[2600::1]:53".parse().unwrap()];
+    let candidates = victims.into_iter().filter_map(Candidate::new).collect();
+    let side = Side { public: Candidate::new(VISITOR), candidates, ..Side::default() };
+    let hello = test.offer_side(relayed(VISITOR), side, EscalationLevel::Likely).unwrap();
+    test.report(hello, test.owner.reflexive);
+    let sent = test.run(MINUTE);
+    let probes =
+        |to| sent.iter().filter(|(route, _, ttl)| *route == Route::main(to) && ttl.is_none()).count();
+    assert_eq!(victims.map(probes), [5; 2]);
+}
+
+#[test]
+fn only_the_gateways_of_the_share_can_cause_a_search() {
+    let route = Route::Relayed { gateway: public(66), id: ID, visitor: VISITOR };
+    assert_eq!(Test::new().offer(route, VISITOR), None);
+}
+
+#[test]
+fn one_subscriber_leaves_time_and_probes_for_others() {
+    let strict = Dependence::AddressAndPortDependent;
+    for mapping in [Dependence::EndpointIndependent, strict] {
+        let mut test = Test::new();
+        let profile = NatProfile { mapping, filtering: strict, ..NatProfile::default() };
+        let side = Side { profile, public: Candidate::new(VISITOR), ..Side::default() };
+        let start = test.now;
+        let mut busy = Duration::ZERO;
+        let mut probes = 0;
+        while test.now < start + 20 * MINUTE {
+            let offered = test.now;
+            if let Some(hello) = test.offer_side(relayed(VISITOR), side.clone(), EscalationLevel::Likely) {
+                test.report(hello, test.owner.reflexive);
+            }
+            probes += test.run(MINUTE).len();
+            busy += test.now - offered;
+            test.now += Duration::from_secs(1);
+        }
+        assert!(busy < 6 * MINUTE && probes < 14_000, "{mapping:?}: {probes} probes in {busy:?}");
+        assert!(test.win(public(22), 0));
+    }
+}
+
+#[test]
+fn one_subscriber_holds_only_a_few_sockets_and_only_while_it_uses_them() {
+    let mut test = Test::new();
+    let won = (1..100).take_while(|&socket| test.win(VISITOR, socket)).count();
+    assert_eq!(won, SOURCE_HELD_SOCKETS_MAX);
+    assert!(test.win(public(22), 100));
+    test.now += HELD_SOCKET_TIMEOUT / 2;
+    test.ping(VISITOR, 1);
+    test.ping(public(66), 100);
+    test.now += HELD_SOCKET_TIMEOUT / 2;
+    let closed = std::iter::from_fn(|| match test.responder.poll_output(test.now) {
+        Output::Socket(Action::Close { first, .. }) => Some(first.0),
+        Output::Socket(_) | Output::Wait(_) => None,
+    });
+    assert_eq!(Vec::from_iter(closed), Vec::from_iter((2..=won as u16).chain([100])));
 }

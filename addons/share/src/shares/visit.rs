@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result};
 use data_encoding::HEXLOWER;
+use quinn::Connection;
 use rustix::process::{Resource, getrlimit};
 use sdk::{BlockSize, Node, Permit, Quota};
 use tokio::net::TcpStream;
@@ -24,6 +25,8 @@ pub(crate) struct Visit {
     pub(crate) source: Ipv4Addr,
     visitor: String,
     address: IpAddr,
+    /// The ID of its QUIC connection. A browser has none.
+    connection: Option<usize>,
     unsaved: Rc<Notify>,
     sockets: Rc<Sockets>,
 }
@@ -109,6 +112,7 @@ impl Shares {
             source: Ipv4Addr::new(127, 88, pseudonym[0], pseudonym[1]),
             visitor: name,
             address: from,
+            connection: None,
             unsaved: self.unsaved.clone(),
             sockets: self.sockets.clone(),
         };
@@ -163,6 +167,12 @@ impl Sockets {
 }
 
 impl Visit {
+    /// Makes the visit's connection known to [`Shares::has_visitor`].
+    pub(crate) fn attach(&mut self, connection: &Connection) {
+        self.connection = Some(connection.stable_id());
+        self.shared.connections.borrow_mut().insert(connection.stable_id(), connection.clone());
+    }
+
     /// Opens a connection to the shared service.
     pub(crate) async fn connect(&self, node: &Node) -> Result<(TcpStream, SocketPermit)> {
         let permit = self.reserve_socket().context("visitors have too many connections")?;
@@ -190,6 +200,9 @@ impl Visit {
 
 impl Drop for Visit {
     fn drop(&mut self) {
+        if let Some(id) = self.connection {
+            self.shared.connections.borrow_mut().remove(&id);
+        }
         self.update(|entry| entry.connections -= 1);
     }
 }

@@ -1,7 +1,7 @@
 //! Runs one [`Punch`] with our messages as its probes.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use nat::{Punch, PunchOutput, PunchParams, PunchResult, Side, SocketId, Strategy};
@@ -18,13 +18,14 @@ pub(crate) struct Attempt {
     pub(crate) start: Instant,
     probe: Message,
     basis: Basis,
+    /// A stranger may have named the addresses, so each unverified one has a small budget.
+    budgets: BTreeMap<SocketAddr, TokenBucket>,
 }
 
 enum Basis {
-    /// A stranger may have named the addresses, so each has a small budget.
-    Introduction(BTreeMap<SocketAddr, TokenBucket>),
-    /// Both sides have exchanged offers.
-    Negotiation,
+    Introduction,
+    /// Both sides have exchanged offers. Only the public IP address of the other side is exempt from the budgets.
+    Negotiation(Option<IpAddr>),
 }
 
 impl Attempt {
@@ -39,7 +40,7 @@ impl Attempt {
             seed: 0,
             start,
         });
-        Self { punch, start, probe, basis: Basis::Introduction(BTreeMap::new()) }
+        Self { punch, start, probe, basis: Basis::Introduction, budgets: BTreeMap::new() }
     }
 
     /// An attempt with the strategy that follows from both offers.
@@ -48,7 +49,8 @@ impl Attempt {
         if params.strategy == Strategy::Plain {
             params.strategy = Strategy::LowTtl;
         }
-        Self { punch: Punch::new(&params), start: params.start, probe, basis: Basis::Negotiation }
+        let basis = Basis::Negotiation(params.theirs.aim().map(|aim| aim.ip()));
+        Self { punch: Punch::new(&params), start: params.start, probe, basis, budgets: BTreeMap::new() }
     }
 
     /// Queues the actions that are due.
@@ -75,11 +77,12 @@ impl Attempt {
         ttl: Option<u8>,
         now: Instant,
     ) -> Option<Action> {
-        let ttl = match (&mut self.basis, ttl) {
-            (Basis::Negotiation, ttl) => ttl,
-            (Basis::Introduction(_), Some(_)) => Some(INTRODUCTION_TTL),
-            (Basis::Introduction(budgets), None) => {
-                budgets.entry(address).or_default().take(INTRODUCTION_RATE, 1, now).then_some(None)?
+        let ttl = match (&self.basis, ttl) {
+            (Basis::Introduction, Some(_)) => Some(INTRODUCTION_TTL),
+            (Basis::Negotiation(_), Some(_)) => ttl,
+            (Basis::Negotiation(public), None) if *public == Some(address.ip()) => None,
+            (_, None) => {
+                self.budgets.entry(address).or_default().take(INTRODUCTION_RATE, 1, now).then_some(None)?
             }
         };
         Some(Action::Send { route: Route::Direct { socket, address }, datagram: self.probe.encode(&[]), ttl })

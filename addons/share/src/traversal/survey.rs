@@ -11,7 +11,9 @@ use nat::{Observations, Observer, Side, SocketId};
 use wire::{Candidate, Dependence};
 
 use super::{Action, Actions, Progress, Route};
-use crate::limits::{ADDRESSES_MAX, OPERATOR, SURVEY_FIRST_SOCKET, SURVEY_ROUND_TIMEOUT, SURVEY_ROUNDS_MAX};
+use crate::limits::{
+    ADDRESSES_MAX, OPERATOR, SURVEY_FIRST_SOCKET, SURVEY_RESEND, SURVEY_ROUND_TIMEOUT, SURVEY_ROUNDS_MAX,
+};
 use crate::location::may_refer;
 use crate::message::{Kind, Message};
 
@@ -35,6 +37,8 @@ pub(crate) struct Survey {
     /// The number of open fresh sockets.
     sockets: u16,
     rounds: u8,
+    /// The time at which the pending Hellos are repeated.
+    resend_at: Instant,
     deadline: Instant,
 }
 
@@ -57,6 +61,7 @@ impl Survey {
             pending: BTreeSet::new(),
             sockets: 0,
             rounds: 1,
+            resend_at: now + SURVEY_RESEND,
             deadline: now + SURVEY_ROUND_TIMEOUT,
         };
         let is_independent = |other: &SocketAddr| {
@@ -106,7 +111,15 @@ impl Survey {
     /// Starts the next round when the last one has ended. The result is `None` if no gateway has answered.
     pub(crate) fn advance(&mut self, actions: &mut Actions, now: Instant) -> Progress<Option<Side>> {
         if !self.pending.is_empty() && now < self.deadline {
-            return Progress::Wait(self.deadline);
+            // A missing answer would make the NAT look harder than it is.
+            if now >= self.resend_at {
+                self.pending
+                    .clone()
+                    .into_iter()
+                    .for_each(|(socket, address)| self.ask(socket, address, actions));
+                self.resend_at = now + SURVEY_RESEND;
+            }
+            return Progress::Wait(self.deadline.min(self.resend_at));
         }
         self.pending.clear();
         let first = SocketId(SURVEY_FIRST_SOCKET);
@@ -123,8 +136,9 @@ impl Survey {
         }
         self.sockets = count;
         self.rounds += 1;
+        self.resend_at = now + SURVEY_RESEND;
         self.deadline = now + SURVEY_ROUND_TIMEOUT;
-        Progress::Wait(self.deadline)
+        Progress::Wait(self.resend_at)
     }
 
     /// The padding makes room for the gateway's other port in the answer.
@@ -144,7 +158,7 @@ impl Survey {
             profile.mapping =
                 if is_stable { Dependence::EndpointIndependent } else { Dependence::AddressAndPortDependent };
         }
-        // The introduction would have passed a lenient filter. A NAT that maps by address also filters by address.
+        // The introduction failed, so assume the strictest filter that fits the mapping.
         profile.filtering = if profile.mapping == Dependence::AddressDependent {
             Dependence::AddressDependent
         } else {

@@ -10,15 +10,15 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use nat::{EscalationLevel, Side};
 use wire::Candidate;
 
-use super::{Local, Offer};
-use crate::limits::{HELD_SOCKET_TIMEOUT, PORT};
+use super::{Local, Offer, Route};
+use crate::limits::{HELD_SOCKET_TIMEOUT, OFFER_PAUSE_MAX, PORT, SILENT_PATH_TIMEOUT};
 use crate::message::RendezvousId;
 use crate::responder::Owner;
 use model::Kind::{
     self, AddressRestricted, Block, ByAddress, Firewall, FullCone, LinuxOpenInput, Open, PortChanging,
     PortRestricted, Random, Sequential,
 };
-use world::World;
+use world::{Loss, World};
 
 pub(crate) const ID: RendezvousId = [7; 8];
 pub(crate) const GATEWAYS: [SocketAddr; 2] = [public(11), public(12)];
@@ -42,7 +42,7 @@ impl Default for Facts {
         Self {
             is_open: true,
             has_visitor: true,
-            gateways: vec![],
+            gateways: vec![GATEWAYS[0]],
             reflexive: public(21),
             mesh_ip: public(99).ip(),
         }
@@ -58,7 +58,7 @@ impl Owner for Facts {
         id == ID && self.is_open
     }
 
-    fn has_visitor(&self, _: RendezvousId, _: IpAddr) -> bool {
+    fn has_visitor(&self, _: RendezvousId, _: Route) -> bool {
         self.has_visitor
     }
 
@@ -160,6 +160,57 @@ fn a_visitor_without_an_answer_stays_relayed_and_asks_ever_less_often() {
     assert!((5..=11).contains(&world.offers.len()), "{} offers", world.offers.len());
     world.owner.has_visitor = true;
     assert!(world.becomes_direct(1500));
+}
+
+#[test]
+fn a_survey_survives_the_loss_of_any_answer() {
+    for pair in [[PortChanging, Random], [Random, PortChanging], [Sequential; 2]] {
+        let mut lossless = World::new(pair, 1, 1);
+        assert!(lossless.becomes_direct(8), "{pair:?}");
+        for number in 0..lossless.survey_answers {
+            let mut world = World::new(pair, 1, 1);
+            world.loss = Loss::SurveyAnswers(number..number + 1);
+            assert!(world.becomes_direct(80), "{pair:?} without answer {number}");
+        }
+    }
+}
+
+#[test]
+fn a_pair_that_seems_hopeless_is_measured_again() {
+    let mut world = World::new([PortChanging, Random], 1, 1);
+    world.has_other_port = false;
+    assert!(!world.becomes_direct(80));
+    world.has_other_port = true;
+    assert!(world.becomes_direct(OFFER_PAUSE_MAX.as_secs()));
+}
+
+#[test]
+fn a_negotiated_path_survives_an_outage() {
+    for pair in [[Random, PortRestricted], [PortRestricted, Random], [Sequential; 2]] {
+        let mut world = World::new(pair, 1, 1);
+        assert!(world.becomes_direct(80));
+        world.keep_path(5);
+        let path = world.finder.path();
+        world.interrupt(20);
+        assert_eq!(world.finder.path(), None);
+        assert!(world.becomes_direct(2) && world.finder.path() == path, "{pair:?}");
+        world.keep_path(5);
+        world.interrupt(SILENT_PATH_TIMEOUT.as_secs() + 2);
+        assert!(world.hosts.iter().all(|host| host.sockets.len() == 1), "{pair:?}");
+    }
+}
+
+#[test]
+fn a_new_attempt_can_replace_a_silent_path() {
+    let mut world = World::new([Random, PortRestricted], 1, 1);
+    assert!(world.becomes_direct(80));
+    world.keep_path(120);
+    // The visitor's NAT has no mapping for another inner port.
+    *world.hosts[0].sockets.values_mut().next_back().unwrap() = 1;
+    world.interrupt(5);
+    assert!(world.becomes_direct(20));
+    world.keep_path(5);
+    assert_eq!(world.hosts[0].sockets.len(), 2);
 }
 
 #[test]

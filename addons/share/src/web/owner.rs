@@ -2,7 +2,8 @@
 //!
 //! A gateway sees the traffic and can use the service, and any member can announce any domain. So by default
 //! the agent chooses only this machine or an admin. It chooses another member only if the user names a domain
-//! that this member alone announces. Another machine gets the secret of a link only after a `proof` of its certificate.
+//! that this member alone announces. Another machine gets the secret of a new link only after a `proof` of its certificate,
+//! unless it is an admin that is too old for that.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -51,18 +52,18 @@ pub(crate) async fn create_link(
     if needs_proof {
         proof::demand(&host, stream).await.with_context(failure)?;
     }
-    let addresses = check_dns(&host, &name, &offer.addresses).await?;
-    // An impostor can pretend to be old. An admin has no need to, because it can issue itself any identity.
+    // An impostor can pretend to be old. We trust an admin without this check, because it already controls the network.
     if is_remote && !offer.has_proof && agent.is_admin(&id).await != Some(true) {
-        proof::check_old_gateway(agent, &id, &host, offer.port, &addresses).await.with_context(failure)?;
+        bail!("{}: it is too old to prove its certificate: update hopmesh-share there", failure());
     }
+    check_dns(&host, &name, &offer.addresses).await?;
     Ok(WebLink { url: offer.url(secret), gateway: name, gateway_id: id, secret: secret.0, needs_proof })
 }
 
 /// Checks that a domain points to this machine.
 pub(crate) async fn check_own_domain(agent: &Agent, domain: &str) -> Result<()> {
     let addresses: Vec<_> = agent.public_addresses().iter().map(|address| address.ip()).collect();
-    check_dns(domain, THIS_MACHINE, &addresses).await.map(drop)
+    check_dns(domain, THIS_MACHINE, &addresses).await
 }
 
 async fn choose(agent: &Agent, wanted: Option<&str>) -> Result<Candidate> {
@@ -124,8 +125,8 @@ fn explain_absence(agent: &Agent, wanted: Option<&str>) -> String {
     format!("{reason}. Without --https, visitors use `hopmesh open`")
 }
 
-/// Returns the addresses of `host`, if one of them is among those of the machine.
-async fn check_dns(host: &str, machine: &str, addresses: &[IpAddr]) -> Result<Vec<IpAddr>> {
+/// Checks that an address of `host` is among those of the machine.
+async fn check_dns(host: &str, machine: &str, addresses: &[IpAddr]) -> Result<()> {
     let Some(expected) = addresses.first() else {
         bail!(
             "{machine} has no public address: if a router forwards ports to it, set HOPMESH_SHARE_PUBLIC_ADDRESS there"
@@ -143,7 +144,7 @@ async fn check_dns(host: &str, machine: &str, addresses: &[IpAddr]) -> Result<Ve
         found.iter().any(|address| addresses.contains(address) || address.is_loopback()),
         "{host} points to {actual}, but {machine} has the address {expected}: change the DNS record"
     );
-    Ok(found)
+    Ok(())
 }
 
 /// A connection to another agent, or to this one.
@@ -265,7 +266,7 @@ async fn admit(
 }
 
 impl Offer {
-    fn url(&self, secret: Secret) -> String {
+    pub(crate) fn url(&self, secret: Secret) -> String {
         let port = if self.port == HTTPS_PORT { String::new() } else { format!(":{}", self.port) };
         format!("https://{}{port}{}", secret.host(&self.domain, self.is_wildcard), secret.path())
     }

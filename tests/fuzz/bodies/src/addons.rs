@@ -1,7 +1,7 @@
 //! The inputs for the bodies that live in add-ons, next to their private parsers.
 
 use wire::control::Message;
-use wire::{Candidate, NatProfile, cbor};
+use wire::{Candidate, Dependence, NatProfile, Ports, cbor};
 
 use crate::corpus::Seed;
 
@@ -11,7 +11,7 @@ pub(crate) fn token(bytes: &[u8]) -> bool {
 }
 
 pub(crate) fn seeds() -> Vec<Seed> {
-    [tokens(), shares(), network_services()].concat()
+    [tokens(), shares(), attempts(), browser_links(), network_services()].concat()
 }
 
 fn tokens() -> Vec<Seed> {
@@ -60,6 +60,64 @@ fn shares() -> Vec<Seed> {
         ("share", "pasted-link", format!("tRun `hopshare1{start}\n> {end}` now").into()),
         ("share", "location", [&b"r"[..], &location].concat()),
         ("share", "refused-invite", b"thopmesh1abc".into()),
+    ]
+}
+
+/// Pairs of offers that lead to each kind of search.
+fn attempts() -> Vec<Seed> {
+    let offer = |host, mapping, ports| {
+        cbor::encode(&Message::PunchRequest {
+            nonce: 1,
+            is_answer: false,
+            level: 0,
+            profile: NatProfile {
+                translates: true,
+                mapping,
+                filtering: Dependence::AddressAndPortDependent,
+                ports,
+            },
+            candidates: Candidate::new(([8, 8, 4, host], 7890).into()).into_iter().collect(),
+            public: Candidate::new(([9, 9, 9, host], 7890).into()),
+            last_port: Some(65_530),
+        })
+    };
+    let easy = |host| offer(host, Dependence::EndpointIndependent, Ports::Preserved);
+    let hard = |host, ports| offer(host, Dependence::AddressAndPortDependent, ports);
+    let sequential = Ports::Sequential { step: 2 };
+    let block = Ports::Block { first: 1024, last: 4095 };
+    let pairs = [
+        ("attempt-easy", easy(1), easy(2)),
+        ("attempt-guess", easy(1), hard(2, Ports::Random)),
+        ("attempt-open", hard(1, Ports::Random), easy(2)),
+        ("attempt-predict", hard(1, sequential), hard(2, sequential)),
+        ("attempt-blocks", hard(1, block), hard(2, block)),
+    ];
+    pairs
+        .map(|(name, ours, theirs)| ("share", name, [vec![b'p', ours.len() as u8], ours, theirs].concat()))
+        .into()
+}
+
+fn browser_links() -> Vec<Seed> {
+    let offer = br#"w{"Ok":{"domain":"a.example","is_wildcard":true,"port":8443,"addresses":["::1"],"has_proof":true}}"#;
+    let sized = |bytes: &[u8]| [&(bytes.len() as u16).to_be_bytes(), bytes].concat();
+    let extension = |kind, value: &[u8]| [vec![0, kind], sized(value)].concat();
+    // TLS 1.3 with X25519, Ed25519 and the gateway's protocol.
+    let extensions = [
+        extension(43, &[2, 3, 4]),
+        extension(10, &sized(&[0, 29])),
+        extension(13, &sized(&[8, 7])),
+        extension(51, &sized(&[vec![0, 29], sized(&[9; 32])].concat())),
+        extension(16, &sized(b"\x12hopshare-gateway/1")),
+    ];
+    let hello = [&[3, 3][..], &[1; 32], &[0, 0, 2, 0x13, 1, 1, 0], &sized(&extensions.concat())].concat();
+    let record = [vec![22, 3, 1], sized(&[vec![1, 0], sized(&hello)].concat())].concat();
+    vec![
+        ("share", "web-offer", offer.into()),
+        ("share", "domain", b"dShare-1.example.org".into()),
+        ("share", "refused-domain", b"da.example/..".into()),
+        ("share", "browser", b"b0123456789abcdef0123456789abcdef 2001:db8::1".into()),
+        ("share", "old-greeting", b"g0123456789abcdef".into()),
+        ("share", "refused-half-handshake", [&b"ghopshare1 verify"[..], &record].concat()),
     ]
 }
 

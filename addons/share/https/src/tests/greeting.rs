@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use anyhow::Result;
+use rcgen::{BasicConstraints, CertificateParams, IsCa, date_time_ymd};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, duplex, split};
 use tokio_rustls::TlsAcceptor;
 
 use super::{Authority, DOMAIN, SECRET};
-use crate::{Certificate, receive_secret, send_secret};
+use crate::{Authorities, Certificate, receive_secret, send_secret};
 
 async fn register(authority: &Authority, host: &str, stream: DuplexStream) -> Result<()> {
     let mut session = authority.trusted().verify_gateway(host, stream).await?;
@@ -52,15 +53,22 @@ async fn a_gateway_with_a_trusted_certificate_gets_the_secret() {
 #[tokio::test]
 async fn an_impostor_is_refused_before_it_gets_the_secret() {
     let authority = Authority::new();
-    for (fault, certificate) in [
-        ("UnknownIssuer|BadSignature", Authority::new().issue(DOMAIN, 3000)),
-        ("not valid for name", authority.issue("impostor.example.org", 3000)),
-        ("expired", authority.issue(DOMAIN, 2000)),
+    let unusual = |change: fn(&mut CertificateParams)| {
+        let mut params = CertificateParams::new([DOMAIN.to_owned()]).unwrap();
+        change(&mut params);
+        Certificate::parse(DOMAIN, authority.sign(&params).concat().as_bytes()).unwrap()
+    };
+    for (advice, certificate) in [
+        ("private authority", Authority::new().issue(DOMAIN, 3000)),
+        ("for another name", authority.issue("impostor.example.org", 3000)),
+        ("renew it", authority.issue(DOMAIN, 2000)),
+        ("not valid yet", unusual(|params| params.not_before = date_time_ymd(3000, 1, 1))),
+        ("CA:FALSE", unusual(|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained))),
     ] {
         let (result, received) = greet(&authority, DOMAIN, &certificate).await;
-        let error = format!("{:#}", result.unwrap_err());
-        assert!(fault.split('|').any(|fault| error.contains(fault)), "{error}");
-        assert_eq!(received, None, "{fault}");
+        let error = result.unwrap_err();
+        assert!(error.to_string().contains(advice), "{error:#}");
+        assert_eq!(received, None, "{advice}");
     }
 }
 
@@ -109,12 +117,23 @@ async fn an_old_owner_sends_its_secret_without_tls() {
 }
 
 #[tokio::test]
-async fn the_site_of_an_old_gateway_needs_a_trusted_certificate() {
-    let authority = Authority::new();
-    for (issuer, is_trusted) in [(&authority, true), (&Authority::new(), false)] {
-        let (owner, site) = duplex(1 << 16);
-        let accept = issuer.issue(DOMAIN, 3000).acceptor.accept(site);
-        let (result, _) = tokio::join!(authority.trusted().verify_site(DOMAIN, owner), accept);
-        assert_eq!(result.is_ok(), is_trusted);
-    }
+async fn a_broken_connection_is_not_blamed_on_the_certificate() {
+    let (owner, mut gateway) = duplex(1 << 16);
+    gateway.shutdown().await.unwrap();
+    let error = register(&Authority::new(), DOMAIN, owner).await.unwrap_err();
+    assert!(error.to_string().contains("try again"), "{error}");
+}
+
+#[tokio::test]
+async fn an_unreadable_list_of_authorities_is_reported() {
+    let load = || rustls_native_certs::load_certs_from_paths(Some("/missing.pem".as_ref()), None);
+    assert!(Authorities::new(load()).is_err_and(|error| error.to_string().contains("/missing.pem")));
+
+    let mut partial = load();
+    partial.certs.push(Authority::new().0.der().clone());
+    let certificate = Authority::new().issue(DOMAIN, 3000);
+    let (owner, gateway) = duplex(1 << 16);
+    let verify = Authorities::new(partial).unwrap().verify_gateway(DOMAIN, owner);
+    let (result, _) = tokio::join!(verify, receive_secret(gateway, &certificate));
+    assert!(result.is_err_and(|error| error.to_string().contains("/missing.pem")));
 }

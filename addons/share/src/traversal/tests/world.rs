@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use nat::SocketId;
@@ -26,12 +27,22 @@ pub(super) struct World {
     pub(super) hosts: [Host; 2],
     /// Whether the gateways answer at another port, which old ones do not.
     pub(super) has_other_port: bool,
+    pub(super) loss: Loss,
     /// The datagrams on their way, by arrival and number.
     flights: BTreeMap<(Instant, usize), Flight>,
     /// The times of the visitor's offers.
     pub(super) offers: Vec<Instant>,
+    pub(super) survey_answers: usize,
     sent: usize,
     pub(super) now: Instant,
+}
+
+/// The datagrams that the internet drops.
+pub(super) enum Loss {
+    None,
+    /// The answers to surveys with these numbers, counted from 0.
+    SurveyAnswers(Range<usize>),
+    All,
 }
 
 pub(super) struct Host {
@@ -75,6 +86,8 @@ impl World {
             owner: Facts { gateways, reflexive, ..Facts::default() },
             hosts,
             has_other_port: true,
+            loss: Loss::None,
+            survey_answers: 0,
             flights: BTreeMap::new(),
             offers: vec![],
             sent: 0,
@@ -99,6 +112,16 @@ impl World {
             self.step();
             assert_eq!(self.finder.path(), path, "the path must keep working");
         }
+    }
+
+    /// Drops all datagrams for this many seconds.
+    pub(super) fn interrupt(&mut self, seconds: u64) {
+        let end = self.now + Duration::from_secs(seconds);
+        self.loss = Loss::All;
+        while self.now < end {
+            self.step();
+        }
+        self.loss = Loss::None;
     }
 
     /// Replaces the visitor with one that sends nothing.
@@ -172,10 +195,20 @@ impl World {
         let (hello, padding) = Message::decode(&datagram).unwrap();
         let other_port = if self.has_other_port { &OTHER_PORT.to_be_bytes()[..padding.len()] } else { &[] };
         let cookie = Message { kind: Kind::Cookie, address: from, ..hello }.encode(other_port);
+        if !padding.is_empty() {
+            let number = self.survey_answers;
+            self.survey_answers += 1;
+            if matches!(&self.loss, Loss::SurveyAnswers(lost) if lost.contains(&number)) {
+                return;
+            }
+        }
         self.launch(side, Arrival::AtPort { from: to, port: from.port() }, cookie);
     }
 
     fn launch(&mut self, to: usize, arrival: Arrival, datagram: Vec<u8>) {
+        if matches!(self.loss, Loss::All) {
+            return;
+        }
         self.sent += 1;
         self.flights.insert((self.now + DELAY, self.sent), Flight { to, arrival, datagram });
     }
