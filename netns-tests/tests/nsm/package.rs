@@ -86,11 +86,7 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     // These agents run outside any unit. The exit's agent has an interface and rules on the host, and enables
     // forwarding there.
     ada.shell("mount -o remount,bind,rw /proc/sys");
-    for command in ["offer out --exit", "connect db"] {
-        ada.shell(&format!("hopmesh wire {command} --permanent"));
-    }
-    assert_eq!(states(&ada), ["up"; 3]);
-    ada.shell("bash -c 'exec <>/dev/tcp/172.20.0.1/7' && hopmesh wire close out && hopmesh wire close db");
+    use_the_hosts_namespace(&ada);
     for command in ["offer internet --exit", "connect db --netns app --interface db"] {
         wait_until(command, DEADLINE, || {
             ada.run(&["sh", "-c", &format!("hopmesh wire {command}")]).code.filter(|code| *code == 0)
@@ -203,4 +199,13 @@ fn reboot_and_close(ada: &mut Booted) {
     assert_eq!(states(ada), ["down"], "the list needs no manager");
     ada.shell("systemctl start --all 'hopmesh-wire@*'");
     wait_until("the offer is up again", DEADLINE, || (states(ada) == ["up"]).then_some(()));
+}
+
+/// Adds a permanent exit and a permanent wire without `--netns`, and closes both.
+fn use_the_hosts_namespace(ada: &Booted) {
+    for command in ["offer out --exit", "connect db"] {
+        ada.shell(&format!("hopmesh wire {command} --permanent"));
+    }
+    assert_eq!(states(ada), ["up"; 3]);
+    ada.shell("bash -c 'exec <>/dev/tcp/172.20.0.1/7' && hopmesh wire close out && hopmesh wire close db");
 }
