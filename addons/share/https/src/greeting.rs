@@ -89,6 +89,7 @@ fn explain(error: &io::Error, host: &str, read_error: Option<&str>) -> String {
         return "the TLS handshake with it has failed: try again, and read the log of hopmesh-share there"
             .into();
     };
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other faults have the same remedy")]
     match fault {
         Fault::UnknownIssuer | Fault::BadSignature => {
             let usual = "if yours is from a private authority, add that to this machine's list";
