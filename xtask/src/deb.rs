@@ -128,9 +128,14 @@ impl Build {
     pub(crate) fn template(&self, file: &str) -> Result<String, Failure> {
         let path = checkout().join("packaging/deb").join(file);
         let text = std::fs::read_to_string(&path).map_err(|error| unusable(&path, &error))?;
-        let Package { name, programs, units, depends, .. } = *self.package;
+        let Package { name, programs, units, depends, recommends, .. } = *self.package;
         let units: String = units.iter().map(|unit| format!(" '{}'", unit.replace('@', "@*"))).collect();
         let depends: String = depends.iter().map(|package| format!(", {package}")).collect();
+        let recommends = if recommends.is_empty() {
+            String::new()
+        } else {
+            format!("Recommends: {}\n", recommends.join(", "))
+        };
         let directories: Vec<_> =
             programs.iter().map(|program| format!("/var/lib/{program} /run/{program}")).collect();
         let has_unit = |program: &str| program == name || units.contains(&format!("'{program}.service'"));
@@ -141,6 +146,7 @@ impl Build {
             .replace("@COMMANDS@", &commands.join(" "))
             .replace("@DIRECTORIES@", &directories.join(" "))
             .replace("@UNITS@", &units)
+            .replace("@RECOMMENDS@\n", &recommends)
             .replace("@DEPENDS@", &depends);
         Ok(text.replace("@PACKAGE@", name).replace("@VERSION@", VERSION))
     }
