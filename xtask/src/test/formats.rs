@@ -15,11 +15,15 @@ const OLDEST: &str = "3b3775b";
 const TESTED: &str = "tests/compatibility/tested";
 /// Sources of formats without derived encodings: the protocols, the policy language, links, journals and the frame of
 /// state files.
-const HANDWRITTEN: [&str; 7] = [
+const HANDWRITTEN: [&str; 11] = [
     "wire/src/",
     "policy/src/",
     "addons/nsm/protocol/src/",
     "addons/share/src/link.rs",
+    "addons/share/src/message.rs",
+    "addons/share/src/traversal/offer.rs",
+    "addons/share/src/web.rs",
+    "addons/share/https/src/greeting.rs",
     "addons/share/https/src/token.rs",
     "addons/hub/src/journal.rs",
     "src/store/frame.rs",
