@@ -131,18 +131,8 @@ impl Rules {
         )
     }
 
-    /// Checks the filters, and fills in what the command has left out.
+    /// Fills in what the command has left out, and checks the filters.
     fn complete(mut self, name: &str, earlier: Option<&Self>) -> Result<Self> {
-        for filter in self.publish.iter().chain(&self.subscribe) {
-            ensure!(
-                hub_broker::is_filter(filter) && !filter.starts_with("$share/"),
-                "{filter:?} is not a topic filter: + replaces a whole level, and # must be the last one"
-            );
-        }
-        ensure!(
-            self.publish.len() + self.subscribe.len() <= DEVICE_FILTERS_MAX,
-            "a device has at most {DEVICE_FILTERS_MAX} filters: use wildcards"
-        );
         if let Some(earlier) = earlier {
             for (given, kept) in
                 [(&mut self.publish, &earlier.publish), (&mut self.subscribe, &earlier.subscribe)]
@@ -155,6 +145,19 @@ impl Rules {
             self.publish = DEFAULT_PUBLISH.map(|filter| filter.replace("NAME", name)).into();
             self.subscribe = DEFAULT_SUBSCRIBE.map(|filter| filter.replace("NAME", name)).into();
         }
+        // The empty filter stands for no topics.
+        self.publish.retain(|filter| !filter.is_empty());
+        self.subscribe.retain(|filter| !filter.is_empty());
+        for filter in self.publish.iter().chain(&self.subscribe) {
+            ensure!(
+                hub_broker::is_filter(filter) && !filter.starts_with("$share/"),
+                "{filter:?} is not a topic filter: + replaces a whole level, and # must be the last one"
+            );
+        }
+        ensure!(
+            self.publish.len() + self.subscribe.len() <= DEVICE_FILTERS_MAX,
+            "a device has at most {DEVICE_FILTERS_MAX} filters: use wildcards"
+        );
         self.needs_tls |= earlier.is_some_and(|rules| rules.needs_tls);
         Ok(self)
     }
@@ -191,8 +194,9 @@ mod tests {
         assert!(stored.has_password(password.as_bytes()) && !stored.has_password(b""));
         assert!(!std::fs::read_to_string(&path).unwrap().contains(&password));
 
-        let (rules, _) = devices.add("plug", Rules::default(), Password::Random).unwrap();
-        assert_eq!(rules, stored.rules);
+        let deaf = Rules { subscribe: vec![String::new()], ..Rules::default() };
+        let (rules, _) = devices.add("plug", deaf, Password::Random).unwrap();
+        assert_eq!(rules, Rules { subscribe: vec![], ..stored.rules });
         assert!(!devices.watch().borrow()["plug"].has_password(password.as_bytes()));
     }
 

@@ -5,10 +5,12 @@
 mod authority;
 
 use std::cell::RefCell;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use anyhow::Result;
 use bytes::BytesMut;
@@ -18,7 +20,7 @@ use sdk::Quota;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
@@ -28,7 +30,8 @@ use crate::access::Subject;
 use crate::clients::{self, Clients, Refusal};
 use crate::devices::{Device, Devices};
 use crate::limits::{
-    ADDRESS_INTERVAL, LOGIN_PENALTY, LOGIN_TIMEOUT, LOGINS_MAX, NAME_MAX, SOURCE_LOGINS_MAX,
+    ADDRESS_INTERVAL, LOGIN_PENALTY, LOGIN_TIMEOUT, LOGINS_MAX, NAME_MAX, PASSWORD_CHECKS_MAX,
+    SOURCE_LOGINS_MAX,
 };
 use crate::reports::Reports;
 use crate::settings::Settings;
@@ -47,7 +50,9 @@ pub(crate) struct Lan {
     /// The connections that have not logged in yet, by source.
     logins: Quota<IpAddr>,
     /// The same connections, oldest first. Dropping a sender ends its connection.
-    waiting: RefCell<VecDeque<oneshot::Sender<()>>>,
+    waiting: RefCell<VecDeque<(IpAddr, oneshot::Sender<()>)>>,
+    /// A check of a password keeps its permit even if its connection ends.
+    checks: Arc<Semaphore>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -86,6 +91,7 @@ impl Lan {
             listeners: RefCell::default(),
             logins: Quota::new(SOURCE_LOGINS_MAX),
             waiting: RefCell::default(),
+            checks: Arc::new(Semaphore::new(PASSWORD_CHECKS_MAX)),
         })
     }
 
@@ -169,7 +175,7 @@ impl Lan {
         let Some(permit) = self.logins.acquire(source.ip()) else { return refuse(Refusal::Logins) };
         let admitted = tokio::select! {
             admitted = self.log_in(stream, tls, source.ip()) => admitted,
-            () = self.displaced() => return refuse(Refusal::Logins),
+            () = self.displaced(source.ip()) => return refuse(Refusal::Logins),
             () = sleep(LOGIN_TIMEOUT) => return refuse(Refusal::Silent),
         };
         drop(permit);
@@ -185,16 +191,19 @@ impl Lan {
         }
     }
 
-    /// Returns when [`LOGINS_MAX`] newer connections wait, so that idle strangers cannot keep devices out.
-    async fn displaced(&self) {
+    /// Returns when this connection has to make room: it is the oldest one of the source that has the most. Idle
+    /// strangers thus cannot keep devices out.
+    async fn displaced(&self, source: IpAddr) {
         let (sender, dropped) = oneshot::channel();
         {
             let mut waiting = self.waiting.borrow_mut();
-            waiting.retain(|sender| !sender.is_closed());
+            waiting.retain(|(_, sender)| !sender.is_closed());
             if waiting.len() >= LOGINS_MAX {
-                waiting.pop_front();
+                let load = |at: &usize| Reverse(self.logins.taken_by(&waiting[*at].0));
+                let busiest = (0..waiting.len()).min_by_key(load);
+                drop(busiest.and_then(|at| waiting.remove(at)));
             }
-            waiting.push_back(sender);
+            waiting.push_back((source, sender));
         }
         let _never_sent = dropped.await;
     }
@@ -236,7 +245,12 @@ impl Lan {
         if device.rules.needs_tls && !has_tls {
             return Err(Refusal::NeedsTls);
         }
-        let verified = spawn_blocking(move || device.has_password(&password).then_some(device)).await;
+        let permit = self.checks.clone().acquire_owned().await;
+        let check = move || {
+            let _permit = permit;
+            device.has_password(&password).then_some(device)
+        };
+        let verified = spawn_blocking(check).await;
         verified.ok().flatten().ok_or(Refusal::Password)
     }
 

@@ -62,13 +62,15 @@ pub(crate) const DEVICES_MAX: usize = 1024;
 pub(crate) const DEVICE_FILTERS_MAX: usize = 64;
 /// Rounds of PBKDF2. They take milliseconds, so that all devices can return at once after a restart.
 pub(crate) const PASSWORD_ITERATIONS: NonZeroU32 = NonZeroU32::new(10_000).expect("the number is not zero");
+/// Passwords that are checked at once. Guessing then takes at most one core.
+pub(crate) const PASSWORD_CHECKS_MAX: usize = 1;
 /// Time for a device to log in. A microcontroller takes several seconds for a TLS handshake.
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay of the answer to a wrong name or password.
 pub(crate) const LOGIN_PENALTY: Duration = Duration::from_secs(1);
 /// Connections from one address that have not logged in. A house full of devices may be behind one router.
 pub(crate) const SOURCE_LOGINS_MAX: usize = 64;
-/// Connections that have not logged in. Each holds at most 16 KiB and the buffers of TLS. The oldest makes room.
+/// Connections that have not logged in. Each holds at most 16 KiB and the buffers of TLS.
 pub(crate) const LOGINS_MAX: usize = 512;
 /// Interval at which the listeners for devices follow the machine's addresses. Devices retry less often.
 pub(crate) const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);

@@ -201,7 +201,7 @@ impl<E: Engine> Runner<E> {
         self.committed.notify_waiters();
         let room = self.store.commit(changes).await?;
         let state = &mut *self.state.borrow_mut();
-        state.engine.set_disk_room(room);
+        state.engine.set_disk_room(room.saturating_sub(state.commits.uncommitted()));
         state.outputs = state.commits.finish();
         state.apply_outputs();
         self.committed.notify_waiters();

@@ -61,6 +61,9 @@ impl Store {
                 if has_failed {
                     return;
                 }
+                if let Err(error) = writer.compact() {
+                    tracing::warn!("{}", explain(&writer.path, &error));
+                }
             }
         };
         std::thread::Builder::new().name(name.into()).spawn(write)?;
@@ -120,7 +123,6 @@ impl Writer {
         }
         drop(table);
         transaction.commit()?;
-        self.compact()?;
         Ok(self.room())
     }
 
@@ -196,6 +198,7 @@ mod tests {
         store.commit([("last".into(), Some(vec![1; 100_000].into()))].into()).await.unwrap();
         assert!(allocated() > 20_000_000);
         store.commit(keys().map(|key| (key, None)).collect()).await.unwrap();
+        store.commit(Changes::new()).await.unwrap();
         assert!(allocated() < DISK_RESERVE, "{}", allocated());
     }
 

@@ -11,8 +11,8 @@ use hub_engine::{ConnectionId, Output};
 
 use crate::context::Context;
 use crate::limits::{
-    DELAY_RESET_INTERVAL, OWNER_QUEUES_SHARE, QUEUE_MAX, QUEUE_PAUSE, QUEUE_RESERVE, QUEUE_RESUME,
-    QUEUE_SHARE, Time,
+    DELAY_RESET_INTERVAL, OWNER_QUEUES_SHARE, OWNER_RESERVE, QUEUE_MAX, QUEUE_PAUSE, QUEUE_RESERVE,
+    QUEUE_RESUME, QUEUE_SHARE, Time,
 };
 
 #[derive(Default)]
@@ -46,12 +46,15 @@ impl Backlog {
 
     /// Whether a message of this size fits within the limit for all queues.
     pub(crate) fn fits(&self, size: usize, context: &Context) -> bool {
-        let limit = context.settings.disk_limit.min(context.disk_room.unwrap_or(usize::MAX));
-        let free = limit.saturating_sub(context.queued);
+        let free = free(context);
+        size <= free && self.size <= free.saturating_mul(QUEUE_SHARE)
+    }
+
+    /// Whether the queue may grow within the share of its owner.
+    pub(crate) fn fits_owner(&self, is_connected: bool, context: &Context) -> bool {
         let owned = self.owner.as_ref().and_then(|owner| context.owner_queued.get(owner)).unwrap_or(&0);
-        size <= free
-            && self.size <= free.saturating_mul(QUEUE_SHARE)
-            && *owned <= free.saturating_mul(OWNER_QUEUES_SHARE)
+        *owned <= free(context).saturating_mul(OWNER_QUEUES_SHARE)
+            || (is_connected && self.size < OWNER_RESERVE)
     }
 
     /// Whether the queue takes only messages that are stored.
@@ -144,4 +147,9 @@ impl Backlog {
         }
         self.delay += delay;
     }
+}
+
+/// The size by which all queues together may still grow.
+fn free(context: &Context) -> usize {
+    context.settings.disk_limit.min(context.disk_room.unwrap_or(usize::MAX)).saturating_sub(context.queued)
 }

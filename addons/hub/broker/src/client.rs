@@ -108,8 +108,8 @@ impl Broker {
     fn connect(&mut self, client: &mut Client, mut connect: Connect) -> Result<(), ConnectReasonCode> {
         client.dialect = connect.dialect;
         connect.will.take_if(|will| system::is_bridge_state(&will.message.topic));
-        self.make_room_for_device(&client.owner, &connect.client_id);
         self.admit(client, &connect)?;
+        self.make_room_for_device(&client.owner, &connect.client_id)?;
         let serial = self.context.next_serial();
         let assigned_id = connect.client_id.is_empty().then(|| format!("auto-{:x}-{serial}", self.seed));
         let client_id = assigned_id.clone().unwrap_or(connect.client_id);
@@ -144,24 +144,26 @@ impl Broker {
     }
 
     /// Ends the session that a device has abandoned first, if it has too many.
-    fn make_room_for_device(&mut self, owner: &str, client_id: &str) {
-        let Some(Owner { sessions, .. }) = self.owners.get(owner).filter(|_| owner.starts_with(DEVICE))
-        else {
-            return;
+    fn make_room_for_device(&mut self, owner: &str, client_id: &str) -> Result<(), ConnectReasonCode> {
+        let is_full = |device: &&Owner| {
+            device.sessions.len() >= DEVICE_SESSIONS_MAX && !device.sessions.contains_key(client_id)
         };
-        if sessions.len() < DEVICE_SESSIONS_MAX || sessions.contains_key(client_id) {
-            return;
-        }
-        let abandoned =
-            sessions.iter().filter_map(|(name, id)| Some((self.sessions[id].record.disconnected?, name)));
-        if let Some((_, oldest)) = abandoned.min() {
-            self.take_over(owner, &oldest.clone(), true);
-        }
+        let Some(device) = self.owners.get(owner).filter(|_| owner.starts_with(DEVICE)).filter(is_full)
+        else {
+            return Ok(());
+        };
+        let abandoned = device
+            .sessions
+            .iter()
+            .filter_map(|(name, id)| Some((self.sessions[id].record.disconnected?, name)));
+        let (_, oldest) = abandoned.min().ok_or(ConnectReasonCode::QuotaExceeded)?;
+        self.take_over(owner, &oldest.clone(), true);
+        Ok(())
     }
 
     fn admit(&self, client: &Client, connect: &Connect) -> Result<(), ConnectReasonCode> {
         let owned = self.owners.get(&client.owner).map_or(0, |owner| owner.sessions.len());
-        let is_full = owned >= sessions_max(&client.owner) || self.sessions.len() >= SESSIONS_MAX;
+        let is_full = owned >= OWNER_SESSIONS_MAX || self.sessions.len() >= SESSIONS_MAX;
         let needs_id = !connect.dialect.is_v5() && !connect.is_clean;
         let will = connect.will.as_ref().map(|will| &will.message);
         let earlier = self.find_session(&client.owner, &connect.client_id);
@@ -356,8 +358,4 @@ impl Broker {
         self.owners.retain(|_, owner| !owner.sessions.is_empty());
         self.context.owner_queued.retain(|owner, _| self.owners.contains_key(owner));
     }
-}
-
-fn sessions_max(owner: &str) -> usize {
-    if owner.starts_with(DEVICE) { DEVICE_SESSIONS_MAX } else { OWNER_SESSIONS_MAX }
 }

@@ -15,7 +15,7 @@
 
 use minicbor::{Decode, Encode};
 
-use crate::limits::{CLOCK_CEILING, CLOCK_JUMP_MIN, CLOCK_STORE_INTERVAL, DOWNTIME_MAX, Time};
+use crate::limits::{CLOCK_CEILING, CLOCK_JUMP_MIN, DOWNTIME_MAX, Time};
 
 #[derive(Default)]
 pub(crate) struct Clock {
@@ -46,10 +46,12 @@ impl Clock {
     /// Continues from the readings of the last run, if there are any. Also returns `now`.
     pub(crate) fn start(stored: Option<Readings>, wall: Time) -> (Self, Time) {
         let stored = stored.unwrap_or(Readings { now: wall, wall, mesh: wall });
-        // A wall clock that was behind the mesh clock may only have been corrected. That must not end any session.
-        let now = stored.now + wall.saturating_sub(stored.mesh);
+        // A wall clock that was behind the mesh clock, and is now near it, has been corrected. No time has passed by that.
+        let is_corrected = wall.abs_diff(stored.mesh) < wall.abs_diff(stored.wall);
+        let elapsed = wall.saturating_sub(if is_corrected { stored.mesh } else { stored.wall });
+        let now = stored.now + elapsed;
         let mut clock = Self { stored, ..Self::default() };
-        clock.observe(stored.mesh + wall.saturating_sub(stored.wall).min(DOWNTIME_MAX), now);
+        clock.observe(stored.mesh + elapsed.min(DOWNTIME_MAX), now);
         clock.set_wall(wall, now);
         (clock, now)
     }
@@ -83,13 +85,21 @@ impl Clock {
         reading
     }
 
-    /// Returns the readings if they should be stored: after a jump, and now and then along with other changes.
-    pub(crate) fn take_readings(&mut self, is_writing: bool, now: Time) -> Option<Readings> {
-        let readings = Readings { now, wall: self.wall(now), mesh: self.mesh(now) };
+    /// The value of `now` in the last readings that were stored.
+    pub(crate) fn stored_at(&self) -> Time {
+        self.stored.now
+    }
+
+    /// Whether a clock has jumped since the readings were stored. The next run would take that for time that has passed.
+    pub(crate) fn needs_storing(&self, now: Time) -> bool {
         let elapsed = now - self.stored.now;
-        let has_jumped = readings.wall.abs_diff(self.stored.wall + elapsed) >= CLOCK_JUMP_MIN
-            || readings.mesh.abs_diff(self.stored.mesh + elapsed) >= CLOCK_JUMP_MIN;
-        let is_due = has_jumped || (is_writing && elapsed >= CLOCK_STORE_INTERVAL);
-        is_due.then_some(readings).inspect(|readings| self.stored = *readings)
+        self.wall(now).abs_diff(self.stored.wall + elapsed) >= CLOCK_JUMP_MIN
+            || self.mesh(now).abs_diff(self.stored.mesh + elapsed) >= CLOCK_JUMP_MIN
+    }
+
+    /// The readings, which the caller stores.
+    pub(crate) fn take_readings(&mut self, now: Time) -> Readings {
+        self.stored = Readings { now, wall: self.wall(now), mesh: self.mesh(now) };
+        self.stored
     }
 }

@@ -37,6 +37,7 @@ pub(crate) struct Context {
     pub owner_queued: BTreeMap<String, usize>,
     /// The size of all queues for which the disk has room, once that is known.
     pub disk_room: Option<usize>,
+    pub next_disk_probe: Time,
     /// The last result of [`Context::next_serial`].
     pub serial: u64,
     /// Whether this round has a change that must be on disk before anything more is sent.
@@ -134,6 +135,11 @@ impl Context {
         self.outputs.push_back(Output::Store { key: encode(key), value: Some(encode(value)) });
     }
 
+    pub(crate) fn store_clock(&mut self) {
+        let readings = self.clock.take_readings(self.now);
+        self.store(Key::Clock, readings);
+    }
+
     /// Deletes a value before anything more is sent.
     pub(crate) fn delete(&mut self, key: Key<'_>) {
         self.needs_sync = true;
@@ -167,8 +173,8 @@ impl Context {
     }
 
     pub(crate) fn flush(&mut self) {
-        if let Some(readings) = self.clock.take_readings(self.needs_sync, self.now) {
-            self.store(Key::Clock, readings);
+        if self.clock.needs_storing(self.now) {
+            self.store_clock();
         }
         self.outputs.extend(take(&mut self.reports).into_values().map(Output::Report));
         self.outputs.extend(take(&mut self.needs_sync).then_some(Output::Sync));

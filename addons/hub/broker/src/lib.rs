@@ -175,9 +175,11 @@ impl Broker {
         for id in self.peers.keys().copied().collect::<Vec<_>>() {
             let (peer, context) = self.peer(id);
             peer.handle_timeout(context);
+            self.greet_if_due(id);
             self.expire_wills(id);
             self.expire_peer(id);
         }
+        self.record_uptime();
         self.update_system();
         self.answer_requests();
     }

@@ -33,7 +33,7 @@ pub(crate) const HEARTBEAT_INTERVAL: Time = WILL_SILENCE / 3;
 pub(crate) const OFFER_DELAY: Time = 10 * SECOND;
 /// Average interval of another hub's greetings. It sends one for each link and each change of the policy.
 pub(crate) const GREETING_INTERVAL: Time = SECOND;
-/// Greetings at once. An admin may change the policy several times in a row. Any more end the link, which loses nothing.
+/// Greetings at once. An admin may change the policy several times in a row. Any more end the link.
 pub(crate) const GREETING_BURST: Time = 32;
 /// Interval of the updates of `$SYS`, as in mosquitto.
 pub(crate) const SYSTEM_INTERVAL: Time = 10 * SECOND;
@@ -80,6 +80,8 @@ pub(crate) const QUEUE_RESUME: usize = QUEUE_PAUSE / 2;
 pub(crate) const QUEUE_SHARE: usize = 4;
 /// The same for all queues of one owner. It is higher, so that one absent session leaves room for the owner's others.
 pub(crate) const OWNER_QUEUES_SHARE: usize = 16;
+/// Size that the queue of a connected session may reach regardless of its owner's others, so that back-pressure works.
+pub(crate) const OWNER_RESERVE: usize = 2 * QUEUE_PAUSE;
 /// Size that the queue of a connected receiver may always reach, so that others cannot starve it.
 pub(crate) const QUEUE_RESERVE: usize = 64 << 10;
 /// Size of the retained messages of a hub.
@@ -117,8 +119,10 @@ pub(crate) const OWNER_WILLS_MAX: usize = WILLS_MAX / 4;
 pub(crate) const DELAY_RESET_INTERVAL: Time = 10 * SECOND;
 /// Smallest change of a clock that counts as a jump. Smaller ones are drift, and need neither a message nor a write.
 pub(crate) const CLOCK_JUMP_MIN: Time = SECOND;
-/// Interval at which the clocks are stored while the hub writes anyway. A restart may extend deadlines by this much.
-pub(crate) const CLOCK_STORE_INTERVAL: Time = 60 * SECOND;
+/// Interval at which the clocks are stored while a will has a delay. The next run then knows when that delay began.
+pub(crate) const CLOCK_STORE_INTERVAL: Time = 20 * SECOND;
+/// Shortest interval of commits that only measure the free disk space.
+pub(crate) const DISK_PROBE_INTERVAL: Time = SECOND;
 /// Longest time between two runs that adds to the mesh clock's lead. More is a wall clock that was set from 1970.
 pub(crate) const DOWNTIME_MAX: Time = 365 * 86_400 * SECOND;
 /// The year 2540, which no machine's clock can show. It keeps a hostile hub from making the mesh clock overflow.

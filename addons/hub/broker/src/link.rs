@@ -7,7 +7,9 @@ use minicbor::{Decoder, decode};
 
 use crate::context::Receiver;
 use crate::frame::{Frame, Interest, Item, Outcome};
-use crate::limits::{JOB_GRACE, LINK_UNSENT_MAX, PEER_FILTERS_MAX, SUBSCRIPTIONS_MAX, Time};
+use crate::limits::{
+    GREETING_INTERVAL, JOB_GRACE, LINK_UNSENT_MAX, PEER_FILTERS_MAX, SUBSCRIPTIONS_MAX, Time,
+};
 use crate::loss::Loss;
 use crate::peer::{Absence, Generation, Link, Peer, PeerId, Record};
 use crate::retained::Entry;
@@ -60,6 +62,13 @@ impl Broker {
         }
     }
 
+    pub(crate) fn greet_if_due(&mut self, id: PeerId) {
+        let (peer, context) = self.peer(id);
+        if peer.link.as_mut().is_some_and(|link| link.greet_at.take_if(|at| context.is_due(*at)).is_some()) {
+            self.resynchronise(id);
+        }
+    }
+
     /// Greets a peer again, so that it sends its state again.
     fn resynchronise(&mut self, id: PeerId) {
         self.greet(id, self.peers[&id].record.grants.clone());
@@ -67,16 +76,18 @@ impl Broker {
 
     /// Removes the retained messages that a peer may no longer publish. Other hubs may have valid ones instead.
     fn remove_denied(&mut self, id: PeerId) {
+        self.withdraw_presumed_wills(id);
         let record = &self.peers[&id].record;
         let is_denied =
             |entry: &Entry| entry.is_from(&record.node) && !record.may_publish(&entry.message.topic);
         if self.retained.remove_where(is_denied, &mut self.context) {
-            let others = self.peers.values().filter(|peer| peer.id != id && peer.link.is_some());
-            others
-                .map(|peer| peer.id)
-                .collect::<Vec<_>>()
-                .into_iter()
-                .for_each(|other| self.resynchronise(other));
+            // One change of the policy may affect many hubs, so the greetings wait a moment and are combined.
+            let deadline = self.context.wake_after(GREETING_INTERVAL);
+            for link in
+                self.peers.values_mut().filter(|peer| peer.id != id).filter_map(|peer| peer.link.as_mut())
+            {
+                link.greet_at.get_or_insert(deadline);
+            }
         }
     }
 

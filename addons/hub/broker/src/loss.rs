@@ -3,6 +3,7 @@
 use mqtt_protocol_core::mqtt::result_code::ConnectReasonCode;
 
 use crate::context::Context;
+use crate::limits::DISK_PROBE_INTERVAL;
 use crate::message::Message;
 use crate::packet::Reason;
 
@@ -90,9 +91,11 @@ impl Context {
     /// otherwise the receiver.
     pub(crate) fn lose(&mut self, message: &Message, loss: Loss, party: &impl Party) {
         self.count(loss.counter());
-        // Only a commit finds out that the disk has room again.
-        self.needs_sync |=
-            loss == Loss::DiskLimit && self.disk_room.is_some_and(|room| room < self.settings.disk_limit);
+        if loss == Loss::DiskLimit && self.now >= self.next_disk_probe {
+            // Only a commit finds out that the disk has room again.
+            self.next_disk_probe = self.now + DISK_PROBE_INTERVAL;
+            self.needs_sync |= self.disk_room.is_some_and(|room| room < self.settings.disk_limit);
+        }
         // QoS 0 promises nothing to a receiver that is not there.
         if message.qos == 0 && matches!(loss, Loss::SessionEnded | Loss::NoMember | Loss::Unreachable) {
             return;

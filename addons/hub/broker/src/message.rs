@@ -144,6 +144,11 @@ impl Broker {
         }
         self.context.count("messages_published");
         self.route(&message, Source::Client(session, clock));
+        if let Some(newer) =
+            clock.and_then(|clock| self.retained.get(&message.topic).filter(|held| held.clock > clock))
+        {
+            self.route(&newer.message.clone(), Source::Correction);
+        }
         PubackReasonCode::Success
     }
 
@@ -189,6 +194,7 @@ impl Broker {
                 // The publication itself may arrive as well, so this cannot promise "exactly once".
                 delivery.qos = delivery.qos.min(1);
                 delivery.retain = true;
+                delivery.is_correction = source == Source::Correction;
             }
             session.enqueue(delivery, &mut self.context);
         }

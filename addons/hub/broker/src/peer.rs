@@ -98,6 +98,8 @@ pub(crate) struct Link {
     pub awaited: u64,
     /// Whether the peer's answer to our `Hello` is incomplete.
     pub is_greeting: bool,
+    /// The time at which we greet the peer again.
+    pub greet_at: Option<Time>,
     /// The time up to which the peer has used its allowance of greetings.
     pub greetings_until: Time,
     /// A barrier that timed out. No SUBACK waits for the peer until it confirms this one.

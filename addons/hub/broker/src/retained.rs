@@ -25,7 +25,6 @@ pub(crate) struct Retained {
     entries: BTreeMap<String, Entry>,
     /// The wills that hide some of `entries`.
     presumed: BTreeMap<String, Entry>,
-    presumed_size: usize,
     /// The size of the entries, by [`Entry::account`].
     sizes: BTreeMap<NodeId, usize>,
     next_eviction: Time,
@@ -94,9 +93,14 @@ impl Retained {
         client: &session::Record,
         context: &mut Context,
     ) -> Option<Time> {
-        let after_held = self.get(&message.topic).map_or(0, |held| held.clock + 1);
-        // A will from the last run dates from the hub's end. It must not replace what was published since then.
+        let held = self.get(&message.topic);
+        let after_held = held.map_or(0, |held| held.clock + 1);
+        // A will from the last run follows the values of that run. It must not replace any that has arrived since.
         let earlier_will = message.will.filter(|number| *number <= context.clock.at_start);
+        let has_arrived_since = |held: &Entry| held.serial > 0 && held.message.will.is_none();
+        if let Some((number, held)) = earlier_will.zip(held).filter(|(_, held)| has_arrived_since(held)) {
+            return Some(number.min(held.clock.saturating_sub(1)));
+        }
         let clock = earlier_will.unwrap_or_else(|| context.clock.tick(context.now)).max(after_held);
         // The will would lose against a value that other hubs have, and that a crash has taken from this one.
         context.needs_sync |= client.will.as_ref().is_some_and(|will| will.message.topic == message.topic);
@@ -112,13 +116,13 @@ impl Retained {
     /// Retains a newer entry from another hub. If there is no room, it still removes the outdated one, and returns
     /// false.
     pub(crate) fn replace(&mut self, entry: Entry, sender: &peer::Record, context: &mut Context) -> bool {
-        if entry.is_presumed {
-            return self.presume(entry, context);
-        }
         let message = entry.message.clone();
-        let is_kept = self.insert(entry, context);
+        let is_presumed = entry.is_presumed;
+        let is_kept = if is_presumed { self.presume(entry, context) } else { self.insert(entry, context) };
         if !is_kept {
             context.lose(&message, Loss::RetainedFull, sender);
+        }
+        if !is_kept && !is_presumed {
             self.remove(&message.topic, context);
         }
         is_kept
@@ -153,7 +157,11 @@ impl Retained {
         let fits_owner = self.fits_owner(new);
         let shares_quota =
             |held: &&Entry| held.account() == new.account() && (fits_owner || held.owner == new.owner);
-        let spent = self.iter().filter(shares_quota).filter(|entry| !entry.is_current(context.now));
+        let spent = self
+            .iter()
+            .filter(|entry| !entry.is_presumed)
+            .filter(shares_quota)
+            .filter(|entry| !entry.is_current(context.now));
         let mut spent: Vec<_> = spent.map(|entry| (entry.clock, entry.message.clone())).collect();
         spent.sort_by_key(|(clock, _)| *clock);
         spent.truncate(spent.len().div_ceil(2));
@@ -190,7 +198,9 @@ impl Retained {
 
     /// Returns whether any entry was selected.
     pub(crate) fn remove_where(&mut self, select: impl Fn(&Entry) -> bool, context: &mut Context) -> bool {
-        let all = self.entries.values().chain(self.presumed.values());
+        let wills = self.presumed.values().filter(|will| select(will)).map(|will| will.message.clone());
+        wills.collect::<Vec<_>>().iter().for_each(|will| self.remove_presumed(&will.topic, context));
+        let all = self.entries.values();
         let selected: Vec<_> = all.filter(|entry| select(entry)).map(|entry| entry.message.clone()).collect();
         selected.iter().for_each(|message| self.remove(&message.topic, context));
         !selected.is_empty()

@@ -41,6 +41,8 @@ pub(crate) struct Session {
     /// Whether `record` is in the store.
     has_stored_record: bool,
     in_flight: BTreeMap<u16, Delivery>,
+    /// While the session is disconnected, the topics whose last message in the queue is a will.
+    will_topics: BTreeSet<String>,
     last_packet_id: u16,
     next_eviction: Time,
 }
@@ -94,6 +96,9 @@ pub(crate) struct Delivery {
     pub is_received: bool,
     #[n(7)]
     pub job: Option<Box<Job>>,
+    /// Whether the message makes an earlier one of this session obsolete.
+    #[cbor(n(8), default)]
+    pub is_correction: bool,
 }
 
 impl Delivery {
@@ -107,6 +112,7 @@ impl Delivery {
             packet_id: 0,
             is_received: false,
             job: None,
+            is_correction: false,
         }
     }
 
@@ -115,9 +121,9 @@ impl Delivery {
     }
 
     /// Whether the delivery waits for a disconnected session. A will does so at any QoS, because it may be published
-    /// at the hub's start, before any client is back.
+    /// at the hub's start, before any client is back. So does a correction.
     fn is_kept_while_offline(&self) -> bool {
-        self.qos > 0 || self.message.will.is_some()
+        self.qos > 0 || self.message.will.is_some() || self.is_correction
     }
 
     /// Adds another matching subscription of the same session.
@@ -162,11 +168,15 @@ impl Session {
 
     pub(crate) fn fits(&self, delivery: &Delivery, context: &Context) -> bool {
         let may_grow = !self.backlog.is_long() || (self.is_persistent && delivery.is_kept_while_offline());
-        (may_grow && self.backlog.fits(delivery.size(), context))
+        let fits_owner = self.backlog.fits_owner(self.connection.is_some(), context);
+        (may_grow && fits_owner && self.backlog.fits(delivery.size(), context))
             || (self.connection.is_some() && self.backlog.is_short())
     }
 
-    pub(crate) fn enqueue(&mut self, delivery: Delivery, context: &mut Context) {
+    pub(crate) fn enqueue(&mut self, mut delivery: Delivery, context: &mut Context) {
+        // A client that returns after its will must not stay "offline" only because "online" has QoS 0.
+        delivery.is_correction |=
+            self.connection.is_none() && self.will_topics.remove(&delivery.message.topic);
         if self.connection.is_none() && !delivery.is_kept_while_offline() {
             return context.count("dropped_offline");
         }
@@ -183,8 +193,12 @@ impl Session {
             }
         }
         if !self.fits(&delivery, context) {
-            let loss = if self.backlog.fits(delivery.size(), context) { Loss::Slow } else { Loss::DiskLimit };
+            let is_stored = self.is_persistent && delivery.is_kept_while_offline();
+            let loss = if self.backlog.is_long() && !is_stored { Loss::Slow } else { Loss::DiskLimit };
             return context.lose(&delivery.message, loss, &self.record);
+        }
+        if self.connection.is_none() && delivery.message.will.is_some() {
+            self.will_topics.insert(delivery.message.topic.clone());
         }
         self.push(delivery, context);
     }
@@ -317,6 +331,14 @@ impl Session {
         self.store_record(context);
         self.queue.extend(take(&mut self.in_flight).into_values());
         self.queue.make_contiguous().sort_by_key(|delivery| delivery.serial);
+        self.will_topics.clear();
+        for message in self.queue.iter().map(|delivery| &delivery.message) {
+            if message.will.is_some() {
+                self.will_topics.insert(message.topic.clone());
+            } else {
+                self.will_topics.remove(&message.topic);
+            }
+        }
     }
 
     /// Removes the queued deliveries that `select` accepts.

@@ -7,6 +7,7 @@ use minicbor::{Decode, Encode, decode};
 
 use crate::clock::Readings;
 use crate::frame::Item;
+use crate::limits::{CLOCK_STORE_INTERVAL, SECOND};
 use crate::peer::{Peer, PeerId};
 use crate::retained::Entry;
 use crate::session::{self, Delivery, Session, SessionId};
@@ -81,6 +82,12 @@ impl Broker {
                 let mut record: session::Record = decode(value).ok()?;
                 // The clock may have been set back.
                 record.disconnected = record.disconnected.map(|since| since.min(self.context.now));
+                if let Some(will) = record.will.as_mut().filter(|_| record.disconnected.is_none()) {
+                    // The connection ended with the last run, so the delay has been running since then.
+                    let last_alive = self.context.clock.stored_at() + CLOCK_STORE_INTERVAL;
+                    let downtime_s = self.context.now.saturating_sub(last_alive) / SECOND;
+                    will.delay_s = will.delay_s.saturating_sub(downtime_s.try_into().unwrap_or(u32::MAX));
+                }
                 if let Some(number) = record.will.as_ref().and_then(|will| will.message.will) {
                     self.context.clock.observe(number, self.context.now);
                 }

@@ -13,7 +13,8 @@ use crate::Broker;
 use crate::context::Context;
 use crate::frame::{Frame, Item};
 use crate::limits::{
-    HEARTBEAT_INTERVAL, OWNER_WILLS_MAX, SECOND, SESSIONS_MAX, Time, WILL_SILENCE, WILLS_MAX,
+    CLOCK_STORE_INTERVAL, HEARTBEAT_INTERVAL, OWNER_WILLS_MAX, SECOND, SESSIONS_MAX, Time, WILL_SILENCE,
+    WILLS_MAX,
 };
 use crate::message::{Content, Message, Source};
 use crate::peer::{Peer, PeerId};
@@ -81,7 +82,22 @@ impl Broker {
         // The end of the session ends the delay too.
         let will = Will { message, delay_s: delay_s.min(session.record.expiry_s) };
         session.record.will = Some(will.clone());
+        if will.delay_s > 0 {
+            context.store_clock();
+            context.wake_after(CLOCK_STORE_INTERVAL);
+        }
         self.peers.values_mut().for_each(|peer| peer.send_will(&will, &mut self.context));
+    }
+
+    /// Records that the hub is still running, as long as a will would need to know when it has stopped.
+    pub(crate) fn record_uptime(&mut self) {
+        let has_delay = |session: &Session| session.record.will.as_ref().is_some_and(|will| will.delay_s > 0);
+        if self.sessions.values().any(has_delay)
+            && self.context.is_due(self.context.clock.stored_at() + CLOCK_STORE_INTERVAL)
+        {
+            self.context.store_clock();
+            self.context.wake_after(CLOCK_STORE_INTERVAL);
+        }
     }
 
     /// Tells the other hubs that a will is cancelled or has been published.

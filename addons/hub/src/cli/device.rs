@@ -35,10 +35,10 @@ Examples:
 pub(super) struct Add {
     /// Name of the device, which is its MQTT user name
     name: String,
-    /// Topics that it may publish to
+    /// Topics that it may publish to; '' for none
     #[arg(long, value_name = "FILTER")]
     publish: Vec<String>,
-    /// Topics that it may receive
+    /// Topics that it may receive; '' for none
     #[arg(long, value_name = "FILTER")]
     subscribe: Vec<String>,
     /// Accept it only with TLS

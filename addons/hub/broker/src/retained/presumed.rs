@@ -3,7 +3,6 @@
 
 use super::{Entry, Retained};
 use crate::context::Context;
-use crate::limits::WILLS_MAX;
 use crate::message::{Content, Message};
 use crate::store::Key;
 
@@ -11,7 +10,7 @@ impl Retained {
     /// Hides the real entry of a topic. Returns false if there is no room.
     pub(super) fn presume(&mut self, mut will: Entry, context: &mut Context) -> bool {
         let topic = will.message.topic.clone();
-        if self.presumed_size + will.message.size() > WILLS_MAX {
+        if !self.fits(&will) {
             return false;
         }
         if !self.entries.contains_key(&topic) {
@@ -31,9 +30,9 @@ impl Retained {
     }
 
     pub(crate) fn restore_presumed(&mut self, will: Entry) {
-        self.presumed_size += will.message.size();
+        *self.sizes.entry(will.account().clone()).or_default() += will.message.size();
         if let Some(replaced) = self.presumed.insert(will.message.topic.clone(), will) {
-            self.presumed_size -= replaced.message.size();
+            self.release(replaced);
         }
     }
 
@@ -47,7 +46,7 @@ impl Retained {
 
     pub(super) fn remove_presumed(&mut self, topic: &str, context: &mut Context) {
         if let Some(will) = self.presumed.remove(topic) {
-            self.presumed_size -= will.message.size();
+            self.release(will);
             context.delete_later(Key::Presumed(topic));
         }
     }

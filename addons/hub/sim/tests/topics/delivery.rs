@@ -137,7 +137,7 @@ fn a_removed_hub_frees_its_queue_and_gets_no_new_one() {
     publisher.publish(mesh, "t", "unwanted", 1);
     mesh.run(2 * SECOND);
     assert_eq!(reported(mesh, 0, "no longer a member"), 1);
-    assert_eq!(mesh.disk(0).len(), 1, "only the clock may stay");
+    assert!(mesh.disk(0).is_empty());
 }
 
 #[test]
@@ -146,13 +146,13 @@ fn a_hub_that_was_restored_from_a_backup_is_not_taken_for_a_repetition() {
         let mesh = &mut mesh(2, seed);
         let subscriber = Client::clean(mesh, 1).subscribe(mesh, "t");
         let backup = mesh.disk(0).clone();
-        for number in numbers(3) {
+        for count in [10, 30, 5] {
             mesh.power_off(0);
             *mesh.disk(0) = backup.clone();
             mesh.power_on(0);
-            Client::clean(mesh, 0).publish(mesh, "t", &number, 2);
+            numbers(count).iter().for_each(|number| Client::clean(mesh, 0).publish(mesh, "t", number, 2));
             mesh.heal();
-            assert_eq!(subscriber.collect(mesh), [number], "seed {seed}");
+            assert_eq!(subscriber.collect(mesh), numbers(count), "seed {seed}");
         }
     }
 }
@@ -284,4 +284,34 @@ fn a_clock_that_is_corrected_between_two_runs_ends_no_session() {
     mesh.set_clock(1, hub_sim::UNIX);
     mesh.power_on(1);
     assert_eq!(counter(mesh, 1, "sessions"), 1);
+}
+
+#[test]
+fn a_qos_2_message_keeps_its_packet_id_after_a_crash() {
+    let mesh = &mut mesh(1, 0);
+    let subscriber = Client::connect(mesh, 0, "uid:0", "s").subscribe(mesh, "t");
+    Client::clean(mesh, 0).publish(mesh, "t", "first", 2);
+    subscriber.read(mesh);
+    mesh.close(subscriber.0);
+    Client::clean(mesh, 0).publish(mesh, "t", "second", 2);
+    let [before, after] = [(); 2].map(|()| {
+        let publish = Client::connect(mesh, 0, "uid:0", "s").packets(mesh).pop();
+        mesh.crash(0);
+        publish.map(|(_, body)| body)
+    });
+    assert_eq!(before, after);
+}
+
+#[test]
+fn time_passes_between_runs_although_the_mesh_clock_is_far_ahead() {
+    let mesh = &mut mesh(1, 0);
+    mesh.set_clock(0, hub_sim::UNIX + 30 * 86_400 * SECOND);
+    mesh.set_clock(0, hub_sim::UNIX);
+    let subscriber = Client::open(mesh, 0, &[b"\0\x04MQTT\x05\0\0\0\x05\x11\0\0\x0e\x10", &text("s")]);
+    mesh.close(subscriber.0);
+    for sessions in [1, 0] {
+        mesh.run(2000 * SECOND);
+        mesh.restart(0);
+        assert_eq!(counter(mesh, 0, "sessions"), sessions);
+    }
 }

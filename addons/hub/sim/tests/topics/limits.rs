@@ -136,3 +136,17 @@ fn a_device_with_a_new_client_id_each_time_replaces_its_oldest_session() {
     }
     assert_eq!(counter(mesh, 0, "sessions"), 8);
 }
+
+#[test]
+fn abandoned_sessions_leave_room_for_a_connected_client_of_their_owner() {
+    let mesh = &mut mesh_with(1, 0, Settings { disk_limit: 32 << 20, ..Settings::default() });
+    for id in numbers(10) {
+        let absent = Client::connect(mesh, 0, "uid:0", &id).request(mesh, "bulk");
+        mesh.close(absent.0);
+    }
+    let publisher = Client::clean(mesh, 0);
+    (0..400).for_each(|_| publisher.publish(mesh, "bulk", &"x".repeat(10_000), 1));
+    let subscriber = Client::clean(mesh, 0).subscribe(mesh, "t");
+    (0..50).for_each(|_| publisher.publish(mesh, "t", &"x".repeat(10_000), 1));
+    assert_eq!(subscriber.read(mesh).len(), 50);
+}

@@ -2,7 +2,7 @@
 
 use hub_engine::{Action, Grants};
 
-use super::client::{Client, NOTHING, SECOND, fetch, mesh, packet, text};
+use super::client::{Client, Mesh, NOTHING, SECOND, fetch, mesh, packet, text};
 
 const RETAINED_QOS_1: u8 = 3;
 
@@ -171,4 +171,70 @@ fn a_cancelled_will_is_never_published_and_ends_the_heartbeats() {
         mesh.heal();
         assert_eq!(watcher.collect(mesh), NOTHING);
     }
+}
+
+/// A client whose retained will `offline` on `state` has a delay of 30 s.
+fn with_delayed_will(mesh: &mut Mesh) -> Client {
+    let session = b"\0\x04MQTT\x05\x2c\0\0\x05\x11\0\0\x0e\x10\0\x01c";
+    Client::open(mesh, 0, &[session, b"\x05\x18\0\0\0\x1e", &text("state"), &text("offline")])
+}
+
+#[test]
+fn the_delay_of_a_will_runs_while_its_hub_is_off() {
+    for (downtime, expected) in [(2, &[][..]), (300, &["offline"])] {
+        let mesh = &mut mesh(2, 0);
+        with_delayed_will(mesh);
+        Client::clean(mesh, 0).retain(mesh, "state", "online");
+        mesh.run(3600 * SECOND);
+        let watcher = Client::clean(mesh, 1).subscribe(mesh, "state");
+        watcher.read(mesh);
+        mesh.power_off(0);
+        mesh.run(downtime * SECOND);
+        mesh.power_on(0);
+        mesh.heal();
+        mesh.run(25 * SECOND);
+        assert_eq!(watcher.read(mesh), expected);
+        mesh.run(60 * SECOND);
+        assert_eq!(watcher.read(mesh).len() + expected.len(), 1);
+    }
+}
+
+#[test]
+fn a_delayed_will_from_the_last_run_does_not_replace_a_newer_value() {
+    let mesh = &mut mesh(2, 0);
+    with_delayed_will(mesh);
+    mesh.crash(0);
+    Client::clean(mesh, 1).retain(mesh, "state", "online");
+    mesh.heal();
+    let watchers = [0, 1].map(|hub| Client::clean(mesh, hub).subscribe(mesh, "state"));
+    mesh.run(60 * SECOND);
+    for (hub, watcher) in watchers.into_iter().enumerate() {
+        assert_eq!(watcher.read(mesh).pop().as_deref(), Some("online"));
+        assert_eq!(fetch(mesh, hub), ["online"]);
+    }
+}
+
+#[test]
+fn a_disconnected_session_gets_the_message_after_a_will_even_with_qos_0() {
+    let mesh = &mut mesh(1, 0);
+    Client::connect(mesh, 0, "uid:0", "s").subscribe(mesh, "state");
+    Client::with_will(mesh, 0, "state", "offline", 0);
+    (0..2).for_each(|_| mesh.crash(0));
+    (0..3).for_each(|_| Client::clean(mesh, 0).publish(mesh, "state", "online", 0));
+    assert_eq!(Client::connect(mesh, 0, "uid:0", "s").read(mesh), ["offline", "online"]);
+}
+
+#[test]
+fn a_will_that_is_no_longer_allowed_uncovers_the_value_below_it() {
+    let mesh = &mut mesh(2, 0);
+    mesh.set_grants(0, &Grants(vec![(Action::Publish, "#".into())]));
+    Client::clean(mesh, 1).retain(mesh, "state", "own");
+    Client::with_will(mesh, 0, "state", "offline", RETAINED_QOS_1);
+    let watcher = Client::clean(mesh, 1).subscribe(mesh, "state");
+    mesh.run(30 * SECOND);
+    mesh.cut(0, 1);
+    mesh.run(70 * SECOND);
+    mesh.set_grants(0, &Grants::default());
+    mesh.heal();
+    assert_eq!(watcher.collect(mesh), ["own", "offline", "own"]);
 }
