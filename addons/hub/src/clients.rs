@@ -1,5 +1,8 @@
 //! Accepts programs: MQTT over TCP, and MQTT or webmesh over WebSocket.
 
+mod origin;
+mod refusal;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -8,10 +11,9 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use futures_util::{SinkExt, TryStreamExt};
 use hub_engine::{Bytes, Identity, MESSAGE_MAX, Report};
-use hyper::header::{HOST, HeaderValue, ORIGIN, SEC_WEBSOCKET_PROTOCOL, USER_AGENT};
-use hyper::{HeaderMap, StatusCode, Uri};
+use hyper::header::{HeaderValue, SEC_WEBSOCKET_PROTOCOL};
+use hyper::{HeaderMap, StatusCode};
 use sdk::{Permit, Quota};
-use serde::{Deserialize, Serialize};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -20,6 +22,9 @@ use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{self, Message};
 use tokio_util::codec::{BytesCodec, Framed, FramedParts};
 
+pub(crate) use self::origin::parse_origin;
+use self::origin::{is_allowed, page_origin};
+pub(crate) use self::refusal::Refusal;
 use crate::access::{Access, Subject};
 use crate::limits::{
     CLIENT_CONNECTIONS_MAX, CLIENT_KEEPALIVE, CLIENT_KEEPALIVE_RETRIES, HANDSHAKE_TIMEOUT, NAME_MAX,
@@ -37,62 +42,6 @@ const MQTT_PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 enum Route {
     Topics,
     Channels { name: String },
-}
-
-/// Why a connection was refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Refusal {
-    #[error(
-        "the client cannot be identified: it must be local, a node or a guest, and wait for CONNACK before it closes"
-    )]
-    Unidentified,
-    #[error("this user or machine has too many connections: close some")]
-    Quota,
-    #[error("the URL is not valid: use /mqtt, or the URL from `hopmesh hub token NAME`")]
-    Token,
-    #[error("the page's origin is not allowed: add it with --origin")]
-    Origin,
-    #[error("a program with this name is already connected: give each program its own token")]
-    NameInUse,
-    #[error("a WebSocket message is larger than the size limit: for MQTT, raise HOPMESH_HUB_SIZE_LIMIT")]
-    TooLarge,
-    #[error("too many devices are logging in at once: they will try again")]
-    Logins,
-    #[error("it has not logged in within 15 s: check its connection to the LAN")]
-    Silent,
-    #[error("it has sent no user name: enter the settings from `hopmesh hub device add NAME`")]
-    NoUserName,
-    #[error(
-        "the TLS handshake has failed: give the device the certificate from `hopmesh hub device add NAME`"
-    )]
-    Tls,
-    #[error("the first packet is no MQTT CONNECT: check the device's port and its setting for TLS")]
-    NotMqtt,
-    #[error("there is no device with this user name: add it with `hopmesh hub device add NAME`")]
-    UnknownDevice,
-    #[error("the password is wrong: get a new one with `hopmesh hub device add NAME --new-password`")]
-    Password,
-    #[error("the device was added with --tls: connect it to the port for TLS")]
-    NeedsTls,
-}
-
-impl Refusal {
-    /// Whether anybody on the LAN, or any web page, can cause it. That is no reason for a warning.
-    fn is_anonymous(self) -> bool {
-        matches!(
-            self,
-            Self::Unidentified
-                | Self::Token
-                | Self::Origin
-                | Self::Logins
-                | Self::Silent
-                | Self::NoUserName
-                | Self::Tls
-                | Self::NotMqtt
-                | Self::UnknownDevice
-        )
-    }
 }
 
 /// Admits programs, and hands their connections to an engine.
@@ -259,72 +208,4 @@ fn mqtt_protocol(headers: &HeaderMap) -> Option<&'static str> {
     let lists = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|list| list.to_str().ok());
     let offered: Vec<_> = lists.flat_map(|list| list.split(',')).map(str::trim).collect();
     MQTT_PROTOCOLS.into_iter().find(|protocol| offered.contains(protocol))
-}
-
-/// The origin of the web page that has sent a request, if a page has. Libraries such as paho name the server itself as
-/// their origin. So does a page after DNS rebinding, but it cannot hide its browser's `User-Agent`.
-fn page_origin(headers: &HeaderMap) -> Option<&HeaderValue> {
-    let host = |name| Some(Uri::try_from(headers.get(name)?.as_bytes()).ok()?.host()?.to_ascii_lowercase());
-    let is_browser = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
-    let is_library = !is_browser && host(ORIGIN).is_some_and(|origin| Some(origin) == host(HOST));
-    headers.get(ORIGIN).filter(|_| !is_library)
-}
-
-/// Converts an option to the origin of a web page (RFC 6454), in the form that browsers send.
-pub(crate) fn parse_origin(text: &str) -> Result<String, String> {
-    let wrong =
-        || format!("{text:?} is not an origin: write it like https://app.example.org, without a path");
-    let uri: Uri = text.parse().map_err(|_| wrong())?;
-    let (Some(scheme), Some(host), "/") = (uri.scheme_str(), uri.host(), uri.path()) else {
-        return Err(wrong());
-    };
-    Ok(match (scheme, uri.port_u16()) {
-        (_, None) | ("http", Some(80)) | ("https", Some(443)) => format!("{scheme}://{host}"),
-        (_, Some(port)) => format!("{scheme}://{host}:{port}"),
-    }
-    .to_lowercase())
-}
-
-/// Whether the page comes from the browser's own machine, or from one of the `allowed` origins. Any page in a local
-/// browser can open a WebSocket to this machine.
-fn is_allowed(origin: &[u8], allowed: &[String]) -> bool {
-    let is_local = |uri: Uri| matches!(uri.host(), Some("127.0.0.1" | "[::1]" | "localhost"));
-    Uri::try_from(origin).is_ok_and(is_local) || allowed.iter().any(|allowed| allowed.as_bytes() == origin)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_library_that_names_the_hub_itself_as_its_origin_is_no_page() {
-        let is_page = |origin: &'static str, agent: Option<&'static str>| {
-            let fields = [(HOST, Some("nas:8083")), (ORIGIN, Some(origin)), (USER_AGENT, agent)];
-            let fields =
-                fields.into_iter().filter_map(|(name, value)| Some((name, HeaderValue::from_static(value?))));
-            page_origin(&fields.collect()).is_some()
-        };
-        assert!(!is_page("https://nas:8083", None) && !is_page("http://nas", Some("libwebsockets")));
-        assert!(
-            is_page("http://nas:8083", Some("Mozilla/5.0")),
-            "DNS rebinding gives a page the hub's origin"
-        );
-        assert!(is_page("http://evil.example", None) && is_page("null", None));
-    }
-
-    #[test]
-    fn only_local_and_listed_origins_are_allowed() {
-        let allowed = [parse_origin("https://App.example.org:443/").unwrap()];
-        for origin in
-            ["http://localhost:5173", "http://127.0.0.1", "http://[::1]:80", "https://app.example.org"]
-        {
-            assert!(is_allowed(origin.as_bytes(), &allowed), "{origin}");
-        }
-        for origin in
-            ["null", "", "http://localhost.evil.org", "http://app.example.org", "https://app.example.org:8"]
-        {
-            assert!(!is_allowed(origin.as_bytes(), &allowed), "{origin}");
-        }
-        assert!(parse_origin("example.org").is_err() && parse_origin("https://example.org/app").is_err());
-    }
 }

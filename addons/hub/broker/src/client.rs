@@ -1,27 +1,25 @@
 //! A client's connection, from CONNECT to the end of its session.
 
+mod connect;
+
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::time::Instant;
 
-use hub_engine::{Action, ConnectionId, DEVICE, Grants};
+use hub_engine::{ConnectionId, Grants};
 use mqtt_protocol_core::mqtt::packet::{FixedHeader, MqttString};
-use mqtt_protocol_core::mqtt::result_code::{ConnectReasonCode, PubackReasonCode, PubcompReasonCode};
+use mqtt_protocol_core::mqtt::result_code::{PubackReasonCode, PubcompReasonCode};
 
-use crate::Broker;
-use crate::context::{Context, Receiver};
+use crate::context::Context;
 use crate::frame::Outcome;
-use crate::limits::{
-    ALIASES_MAX, CLIENT_UNSENT_MAX, CONNECT_TIMEOUT, DEVICE_SESSIONS_MAX, IN_FLIGHT_MAX, NAME_MAX,
-    OWNER_SESSIONS_MAX, SECOND, SESSIONS_MAX, Time,
-};
+use crate::limits::{ALIASES_MAX, CLIENT_UNSENT_MAX, CONNECT_TIMEOUT, IN_FLIGHT_MAX, SECOND, Time};
 use crate::loss::{Loss, Party};
 use crate::message::{Content, Message};
-use crate::packet::{self, Connect, Dialect, Packet, Reason};
+use crate::packet::{self, Dialect, Packet, Reason};
 use crate::reply::{self, SUCCESS};
-use crate::session::{Record, Session, SessionId};
+use crate::session::SessionId;
 use crate::store::Key;
-use crate::{shared, system};
+use crate::{Broker, shared};
 
 #[derive(Default)]
 pub(crate) struct Client {
@@ -103,127 +101,6 @@ impl Broker {
         // A large packet arrives in many pieces, and must not be copied again for each piece.
         client.partial = if stream.len() == length && !joined.is_empty() { joined } else { stream.to_vec() };
         if self.context.unsent(client.id) > CLIENT_UNSENT_MAX { Err(Reason::QuotaExceeded) } else { Ok(()) }
-    }
-
-    fn connect(&mut self, client: &mut Client, mut connect: Connect) -> Result<(), ConnectReasonCode> {
-        client.dialect = connect.dialect;
-        connect.will.take_if(|will| system::is_bridge_state(&will.message.topic));
-        self.admit(client, &connect)?;
-        self.make_room_for_device(&client.owner, &connect.client_id)?;
-        let serial = self.context.next_serial();
-        let assigned_id = connect.client_id.is_empty().then(|| format!("auto-{:x}-{serial}", self.seed));
-        let client_id = assigned_id.clone().unwrap_or(connect.client_id);
-        let present = self.take_over(&client.owner, &client_id, connect.is_clean);
-        let id = present.unwrap_or(serial);
-        self.owners.entry(client.owner.clone()).or_default().sessions.insert(client_id.clone(), id);
-
-        let owner = client.owner.clone();
-        let grants = client.grants.clone();
-        let expiry_s = connect.expiry_s;
-        let session = self.sessions.entry(id).or_insert_with(|| {
-            Session::new(id, Record { owner: owner.clone(), ..Record::default() }, expiry_s > 0)
-        });
-        let record = Record { owner, client_id, grants, expiry_s, will: None, disconnected: None };
-        let earlier = std::mem::replace(&mut session.record, record);
-        session.connection = Some((client.id, client.dialect));
-        earlier.will.iter().for_each(|will| self.cancel_will(will));
-        self.register_will(id, connect.will);
-        let (session, context) = self.session(id);
-        session.store_record(context);
-
-        client.session = Some(id);
-        client.timeout = Time::from(connect.keepalive_s) * SECOND * 3 / 2;
-        let size_limit = self.context.settings.size_limit;
-        let buffer = self.context.buffer(client.id);
-        client.dialect.accept(buffer, present.is_some(), assigned_id.as_deref(), size_limit);
-        self.context.wake_after(client.timeout);
-        self.context.sockets.entry(client.id).or_default().receiver = Some(Receiver::Session(id));
-        self.context.ready.insert(Receiver::Session(id));
-        self.advertise_session(id, earlier.expiry_s);
-        Ok(())
-    }
-
-    /// Ends the session that a device has abandoned first, if it has too many.
-    fn make_room_for_device(&mut self, owner: &str, client_id: &str) -> Result<(), ConnectReasonCode> {
-        let is_full = |device: &&Owner| {
-            device.sessions.len() >= DEVICE_SESSIONS_MAX && !device.sessions.contains_key(client_id)
-        };
-        let Some(device) = self.owners.get(owner).filter(|_| owner.starts_with(DEVICE)).filter(is_full)
-        else {
-            return Ok(());
-        };
-        let abandoned = device
-            .sessions
-            .iter()
-            .filter_map(|(name, id)| Some((self.sessions[id].record.disconnected?, name)));
-        let (_, oldest) = abandoned.min().ok_or(ConnectReasonCode::QuotaExceeded)?;
-        self.take_over(owner, &oldest.clone(), true);
-        Ok(())
-    }
-
-    fn admit(&self, client: &Client, connect: &Connect) -> Result<(), ConnectReasonCode> {
-        let owned = self.owners.get(&client.owner).map_or(0, |owner| owner.sessions.len());
-        let is_full = owned >= OWNER_SESSIONS_MAX || self.sessions.len() >= SESSIONS_MAX;
-        let needs_id = !connect.dialect.is_v5() && !connect.is_clean;
-        let will = connect.will.as_ref().map(|will| &will.message);
-        let earlier = self.find_session(&client.owner, &connect.client_id);
-        if connect.wants_authentication {
-            Err(ConnectReasonCode::BadAuthenticationMethod)
-        } else if connect.client_id.len() > NAME_MAX || (needs_id && connect.client_id.is_empty()) {
-            Err(ConnectReasonCode::ClientIdentifierNotValid)
-        } else if will.is_some_and(|will| !will.is_valid()) {
-            Err(ConnectReasonCode::TopicNameInvalid)
-        } else if will.is_some_and(|will| {
-            system::is_system(&will.topic) || !client.grants.allows(Action::Publish, &will.topic)
-        }) {
-            Err(ConnectReasonCode::NotAuthorized)
-        } else if (is_full && earlier.is_none())
-            || will.is_some_and(|will| !self.fits_will(will, &client.owner, earlier))
-        {
-            Err(ConnectReasonCode::QuotaExceeded)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Disconnects an earlier client with the same ID. Returns that client's session if it is resumed.
-    fn take_over(&mut self, owner: &str, client_id: &str, is_clean: bool) -> Option<SessionId> {
-        let id = self.find_session(owner, client_id)?;
-        if let Some((earlier, _)) = self.sessions[&id].connection {
-            self.close_client(earlier, Reason::SessionTakenOver);
-        }
-        if is_clean {
-            self.sessions.get_mut(&id)?.record.expiry_s = 0;
-        }
-        self.expire_session(id);
-        self.find_session(owner, client_id)
-    }
-
-    fn find_session(&self, owner: &str, client_id: &str) -> Option<SessionId> {
-        self.owners.get(owner)?.sessions.get(client_id).copied()
-    }
-
-    #[expect(clippy::wildcard_enum_match_arm, reason = "only CONNECT may come first")]
-    fn handle_first_packet(&mut self, client: &mut Client, packet: Packet) -> Result<(), Reason> {
-        let mut detail = String::new();
-        let result = match packet {
-            Packet::Connect(connect) => {
-                let topic = connect
-                    .will
-                    .as_ref()
-                    .map(|will| &will.message.topic)
-                    .filter(|topic| topic.len() <= NAME_MAX);
-                detail.extend(topic.map(|topic| format!("will on {topic:?}")));
-                self.connect(client, connect)
-            }
-            Packet::UnknownVersion => Err(ConnectReasonCode::UnsupportedProtocolVersion),
-            _ => return Err(Reason::ProtocolError),
-        };
-        result.map_err(|reason| {
-            self.context.report_refusal(&client.owner, reason, detail);
-            client.dialect.refuse(self.context.buffer(client.id), reason);
-            Reason::NormalDisconnection
-        })
     }
 
     fn handle_packet(&mut self, client: &mut Client, packet: Packet) -> Result<(), Reason> {

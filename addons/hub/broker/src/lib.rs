@@ -16,6 +16,7 @@ mod backlog;
 mod client;
 mod clock;
 mod context;
+mod delivery;
 mod filter;
 mod frame;
 mod limits;

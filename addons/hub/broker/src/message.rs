@@ -8,11 +8,12 @@ use hub_engine::Action;
 use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
 use mqtt_protocol_core::mqtt::result_code::PubackReasonCode;
 
+use crate::delivery::Delivery;
 use crate::frame::Item;
 use crate::limits::{MESSAGE_OVERHEAD, Time};
 use crate::loss::Loss;
 use crate::peer::PeerId;
-use crate::session::{Delivery, SessionId};
+use crate::session::SessionId;
 use crate::shared::Job;
 use crate::{Broker, filter, packet, system};
 

@@ -3,9 +3,9 @@
 use mqtt_protocol_core::mqtt::packet::{FixedHeader, PropertyId, VariableByteInteger};
 use mqtt_protocol_core::mqtt::result_code::{ConnectReasonCode, ConnectReturnCode, SubackReturnCode};
 
+use crate::delivery::Delivery;
 use crate::limits::{ALIASES_MAX, IN_FLIGHT_MAX, SECOND, Time};
 use crate::packet::{Dialect, Version};
-use crate::session::Delivery;
 
 /// The reason code for success in every packet.
 pub(crate) const SUCCESS: u8 = 0;

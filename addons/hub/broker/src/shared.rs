@@ -10,11 +10,11 @@ use minicbor::{Decode, Encode};
 
 use crate::Broker;
 use crate::context::Receiver;
+use crate::delivery::Delivery;
 use crate::frame::{Item, Outcome};
 use crate::loss::{Loss, Party};
 use crate::message::Message;
 use crate::peer::{Absence, PeerId};
-use crate::session::Delivery;
 
 #[derive(Encode, Decode)]
 pub(crate) struct Job {

@@ -6,11 +6,12 @@ use hub_engine::{Bytes, Output};
 use minicbor::{Decode, Encode, decode};
 
 use crate::clock::Readings;
+use crate::delivery::Delivery;
 use crate::frame::Item;
 use crate::limits::{CLOCK_STORE_INTERVAL, SECOND};
 use crate::peer::{Peer, PeerId};
 use crate::retained::Entry;
-use crate::session::{self, Delivery, Session, SessionId};
+use crate::session::{self, Session, SessionId};
 use crate::{Broker, system};
 
 /// Encoded keys sort by their variant's number, so sessions and peers are restored before their parts.

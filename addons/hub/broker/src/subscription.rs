@@ -12,12 +12,13 @@ use mqtt_protocol_core::mqtt::result_code::{SubackReasonCode, UnsubackReasonCode
 
 use crate::client::Client;
 use crate::context::Receiver;
+use crate::delivery::Delivery;
 use crate::frame::{Frame, Interest};
 use crate::limits::{NAME_MAX, OWNER_SUBSCRIPTIONS_MAX, SUBSCRIBE_TIMEOUT, SUBSCRIPTIONS_MAX, Time};
 use crate::loss::Party;
 use crate::packet::Reason;
 use crate::retained::Retained;
-use crate::session::{Delivery, SessionId};
+use crate::session::SessionId;
 use crate::store::Key;
 use crate::{Broker, filter};
 

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use hub_engine::{Engine, covers};
 
+use crate::delivery::Delivery;
 use crate::limits::{SECOND, SYSTEM_INTERVAL, Time};
 use crate::message::{Content, Message, Source};
-use crate::session::{Delivery, SessionId};
+use crate::session::SessionId;
 use crate::{Broker, filter};
 
 #[derive(Default)]
