@@ -38,7 +38,7 @@ fn call(envelope: Envelope) {
     if let Ok(plan) = plan::endpoint(&context) {
         assert_eq!(
             plan,
-            Plan { mtu: plan.mtu, ..Plan::default() },
+            Plan { mtu: plan.mtu, ignores_advertisements: true, ..Plan::default() },
             "a client must not configure an endpoint"
         );
     }
