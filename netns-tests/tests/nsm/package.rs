@@ -71,6 +71,8 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
         assert_eq!(device(&ada), first, "{unit}");
     }
 
+    let error = refusal(&ada, "hopmesh wire connect db --netns app --interface db --permanent");
+    assert!(error.contains("or in a unit"), "{error}");
     ada.shell("systemctl stop echo db-wire");
     wait_until("systemd has dropped the device", DEADLINE, || device(&ada).is_empty().then_some(()));
     ada.shell("systemctl start db-wire && systemctl stop hopmesh@home");
@@ -82,6 +84,7 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     make_permanent(&ada);
     keep_permanent(&ada);
     reboot_and_close(&mut ada);
+    fail_to_take_over(&ada);
 
     // These agents run outside any unit. The exit's agent has an interface and rules on the host, and enables
     // forwarding there.
@@ -127,6 +130,8 @@ fn make_permanent(ada: &Booted) {
         ada.run(&["sh", "-c", connect.trim_end_matches("--permanent")]).code.filter(|code| *code == 0)
     });
     let before = device(ada);
+    let error = refusal(ada, &format!("{connect} --exclude 10.0.0.0/8"));
+    assert!(error.contains("runs with other arguments"), "{error}");
     let output = ada.shell(connect);
     assert_eq!(device(ada), before, "the running wire becomes permanent");
     assert!(output.contains("Connected to db") && output.contains("after a reboot"), "{output}");
@@ -138,6 +143,13 @@ fn make_permanent(ada: &Booted) {
     let id = list(ada)["wires"][0]["id"].as_str().expect("the wire has an ID").to_owned();
     for (line, reason) in [
         (connect, "already permanent"),
+        ("hopmesh wire offer other --netns=app --permanent", "is permanent in this namespace"),
+        ("hopmesh wire connect db --netns site --permanent", "is permanent in this namespace"),
+        (&format!("{connect} --resolv-conf /dev/shm/resolv.conf"), "can change /dev/shm"),
+        (
+            &format!("ln -s /dev/shm /run/link && {connect} --resolv-conf /run/link/file"),
+            "can change /dev/shm",
+        ),
         ("hopmesh wire connect missing --netns app --permanent", "no endpoint offers"),
         ("hopmesh wire connect db --netns typo --permanent", "cannot find the network namespace"),
         ("ip netns exec site hopmesh wire offer db --permanent", "name this namespace"),
@@ -168,8 +180,13 @@ fn keep_permanent(ada: &Booted) {
     assert_eq!(list(ada)["wires"].as_array().map(Vec::len), Some(1));
 
     let agents = || ada.shell("systemctl show --property InvocationID --value 'hopmesh-wire@*'");
+    let connections = || ada.shell("journalctl --unit 'hopmesh-wire@*'").matches("Connected to db").count();
     let before = agents();
+    let connections_before = connections();
+    let device_before = device(ada);
     ada.shell("dpkg --install /root/hopmesh-nsm.deb");
+    wait_until("the wire's agent is ready", DEADLINE, || (connections() > connections_before).then_some(()));
+    assert_eq!(device(ada), device_before, "an upgrade keeps the wire");
     wait_until("both are up again", 2 * DEADLINE, || (states(ada) == ["up", "up"]).then_some(()));
     assert!(before.split_whitespace().all(|id| !agents().contains(id)), "{before}");
 }
@@ -199,6 +216,18 @@ fn reboot_and_close(ada: &mut Booted) {
     assert_eq!(states(ada), ["down"], "the list needs no manager");
     ada.shell("systemctl start --all 'hopmesh-wire@*'");
     wait_until("the offer is up again", DEADLINE, || (states(ada) == ["up"]).then_some(()));
+}
+
+/// Checks that the takeover finds the second of two equal wires, and reports its end if the unit cannot start.
+fn fail_to_take_over(ada: &Booted) {
+    let connect = "hopmesh wire connect db --netns app --json";
+    let [first, second] = [(); 2].map(|()| ada.shell(connect).parse::<Value>().unwrap()["id"].clone());
+    let folder = "/run/systemd/system/hopmesh-wire@.service.d";
+    ada.shell(&format!("hopmesh wire close {first} && mkdir {folder}"));
+    ada.shell(&format!("printf '[Service]\\nExecStartPre=false\\n' >{folder}/fail.conf"));
+    let error = refusal(ada, &format!("{connect} --permanent >&2"));
+    assert!(error.contains("the running wire has ended"), "{error}");
+    ada.shell(&format!("rm -r {folder} && systemctl daemon-reload && hopmesh wire close {second}"));
 }
 
 /// Adds a permanent exit and a permanent wire without `--netns`, and closes both.

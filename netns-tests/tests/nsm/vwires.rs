@@ -202,22 +202,20 @@ fn a_wire_outlives_the_managers_and_heals_with_its_address() {
 }
 
 #[test]
-fn a_permanent_wire_waits_until_its_previous_address_is_free() {
+fn a_permanent_wire_that_cannot_connect_restores_its_resolv_conf() {
     let a = Lab::new().machine("a");
     a.up();
     let _manager = Nsm::start(&a);
-    let [server, old, new] = ["s", "old", "new"].map(|name| a.container(name));
-    let _db = offer(&a, &server, "db --addresses 10.9.0.0/24");
-    // This wire holds the address, as the one from before a power failure would.
-    let before = connect(&a, &old, "db");
+    // A power failure leaves these two files.
+    let file = a.folder().join("resolv.conf");
+    let backup = serde_json::json!({ "path": file, "text": "before\n", "had_directory": true });
+    fs::write(&file, "nameserver 10.9.0.1\n").unwrap();
     fs::create_dir_all(a.state_dir().join("wire")).unwrap();
-    fs::write(a.state_dir().join("wire/1f.addresses"), "10.9.0.2/32").unwrap();
-    let line = format!("wire connect db --netns {}", new.namespace());
-    let agent = a.launch(&["env", "HOPMESH_WIRE_PERMANENT=1f"], &words(&line), None);
-    until("the agent has an answer", || agent.stderr().contains("retrying") || !agent.stdout().is_empty());
-    wire(&a, &format!("close {}", before.text("id")));
-    until("the agent is ready", || agent.stdout().ends_with('\n'));
-    assert!(agent.stdout().contains("10.9.0.2/32"), "{}", agent.stdout());
+    fs::write(a.state_dir().join("wire/1f.original"), backup.to_string()).unwrap();
+    let line = format!("wire connect missing --resolv-conf {}", file.display());
+    let done = a.launch(&["env", "HOPMESH_WIRE_PERMANENT=1f"], &words(&line), None).done(DEADLINE);
+    assert!(done.stderr.contains("no endpoint offers"), "{}", done.stderr);
+    assert_eq!(fs::read_to_string(&file).unwrap(), "before\n");
 }
 
 #[test]
@@ -465,4 +463,29 @@ fn the_policy_decides_who_connects_and_offers() {
     assert!(refusal(&b, &client, "db").contains("wire:db"));
     allow("db");
     until("the wire is back", || reaches(&client, "10.9.0.1"));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn a_permanent_wire_waits_until_its_previous_address_is_free() {
+        let a = Lab::new().machine("a");
+        a.up();
+        let _manager = Nsm::start(&a);
+        let [server, old, new] = ["s", "old", "new"].map(|name| a.container(name));
+        let _db = offer(&a, &server, "db --addresses 10.9.0.0/24");
+        // This wire holds the address, as the one from before a power failure would.
+        let before = connect(&a, &old, "db");
+        fs::create_dir_all(a.state_dir().join("wire")).unwrap();
+        fs::write(a.state_dir().join("wire/1f.addresses"), "10.9.0.2/32").unwrap();
+        let line = format!("wire connect db --netns {}", new.namespace());
+        let agent = a.launch(&["env", "HOPMESH_WIRE_PERMANENT=1f"], &words(&line), None);
+        until("the agent has an answer", || {
+            agent.stderr().contains("retrying") || !agent.stdout().is_empty()
+        });
+        wire(&a, &format!("close {}", before.text("id")));
+        wait_until("the agent is ready", 4 * DEADLINE, || agent.stdout().ends_with('\n').then_some(()));
+        assert!(agent.stdout().contains("10.9.0.2/32"), "{}", agent.stdout());
+    }
 }

@@ -24,7 +24,7 @@ pub struct Permanent {
     pub network: String,
     /// The name of its service.
     pub service: String,
-    /// Absent for an offer.
+    /// Absent for an offer. The package's `postinst` reads it too.
     pub interface: Option<String>,
     /// The arguments of the command that has created it.
     pub arguments: Vec<String>,
@@ -37,13 +37,16 @@ impl Permanent {
         if options.state_dir.is_some() {
             return vec![];
         }
-        let files = fs::read_dir(UNITS).into_iter().flatten().flatten();
-        let ours = files.filter(|file| file.file_name().to_string_lossy().starts_with(PREFIX));
-        let mut all: Vec<_> =
-            ours.filter_map(|file| Self::parse(&fs::read_to_string(file.path()).ok()?)).collect();
-        all.retain(|permanent| permanent.network == options.network);
+        let mut all = Vec::from_iter(Self::of_machine().filter(|one| one.network == options.network));
         all.sort_by(|one, other| one.id.cmp(&other.id));
         all
+    }
+
+    /// The permanent wires and offers of all networks.
+    pub fn of_machine() -> impl Iterator<Item = Self> {
+        let files = fs::read_dir(UNITS).into_iter().flatten().flatten();
+        let ours = files.filter(|file| file.file_name().to_string_lossy().starts_with(PREFIX));
+        ours.filter_map(|file| Self::parse(&fs::read_to_string(file.path()).ok()?))
     }
 
     /// Reads the description in the file of a unit.

@@ -19,7 +19,7 @@ use crate::limits::{CALL_TIMEOUT, SHORT_POLL};
 use crate::permanent;
 
 /// Set for an agent in the background, which reports to its parent with one line of JSON.
-const DETACHED: &str = "HOPMESH_WIRE_DETACHED";
+pub(crate) const DETACHED: &str = "HOPMESH_WIRE_DETACHED";
 
 /// The output of an agent that is ready, or the text of its error.
 pub(crate) type Report = Result<String, String>;

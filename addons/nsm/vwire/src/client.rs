@@ -9,7 +9,7 @@ use sdk::Options;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::limits::{ADDRESS_ATTEMPTS, CLOSE_TIMEOUT, REFRESH, RESTART_PAUSE, RETRY};
+use crate::limits::{ADDRESS_WAIT, CLOSE_TIMEOUT, REFRESH, RETRY};
 use crate::manager::{self, Map};
 use crate::namespace::Namespace;
 
@@ -40,17 +40,17 @@ impl Client {
         let previous = manager::ip_context(&self.wanted).src_ip_addrs;
         // The addresses of a guest come from this node, which has no lease to wait for.
         let is_guest = self.wanted.network_service.split('@').next() == Some("mesh");
-        let attempts = if previous.is_empty() || is_guest { 1 } else { ADDRESS_ATTEMPTS };
-        for _ in 1..attempts {
-            self.request(State::Up).await?;
-            if manager::ip_context(&self.granted.borrow()).src_ip_addrs == previous {
-                return Ok(());
-            }
-            tracing::info!("the previous addresses are not free yet, retrying");
-            self.close().await;
-            self.granted.send_replace(self.wanted.clone());
-            sleep(RESTART_PAUSE).await;
+        self.request(State::Up).await?;
+        if previous.is_empty()
+            || is_guest
+            || manager::ip_context(&self.granted.borrow()).src_ip_addrs == previous
+        {
+            return Ok(());
         }
+        tracing::info!("the previous addresses are not free, retrying in {} s", ADDRESS_WAIT.as_secs());
+        self.close().await;
+        self.granted.send_replace(self.wanted.clone());
+        sleep(ADDRESS_WAIT).await;
         self.request(State::Up).await
     }
 

@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use ipnet::IpNet;
 use nsm_protocol::connection::Connection;
 use nsm_protocol::permanent::Permanent;
@@ -14,6 +14,7 @@ use sdk::Options;
 
 use crate::agent::{self, Agent, Entry, Lifetime};
 use crate::client::Client;
+use crate::limits::VWIRES_MAX;
 use crate::list::Vwire;
 use crate::manager::{self, Grant};
 use crate::namespace::{Namespace, Target};
@@ -43,17 +44,34 @@ pub(crate) struct Connect {
 
 impl Connect {
     pub(crate) async fn make_permanent(&self, options: &Options) -> Result<()> {
-        let is_absolute = self.resolv_conf.as_deref().is_none_or(Path::is_absolute);
-        ensure!(is_absolute, "with --permanent, give --resolv-conf an absolute path");
+        self.resolv_conf.as_deref().map(original::check_permanent).transpose()?;
         // With the ID of the same command's running agent, the unit continues that wire.
-        let id = self.derive_id(options, &self.target.find()?, 0);
-        let is_running =
-            Agent::all(options).iter().any(|agent| agent.id == id && agent.service == self.service);
-        let id = if is_running { id } else { crate::new_id() };
+        let namespace = self.target.find()?;
+        let mut derived: BTreeSet<_> =
+            (0..VWIRES_MAX).map(|number| self.derive_id(options, &namespace, number)).collect();
+        for permanent in Permanent::all(options) {
+            derived.remove(&permanent.id);
+        }
+        let running = Agent::all(options).into_iter().filter(|agent| derived.contains(&agent.id));
+        let id = match running.max_by_key(permanent::can_take_over) {
+            Some(agent) if permanent::can_take_over(&agent) => agent.id,
+            Some(Agent { id, .. }) => bail!(
+                "the wire {id} runs with other arguments, in the foreground or in a unit: \
+                 stop its unit, or run `hopmesh wire close {id}`"
+            ),
+            None => crate::new_id(),
+        };
         permanent::create(options, self.agent(id), &self.target).await
     }
 
     pub(crate) async fn run(&self, options: &Options) -> Result<()> {
+        let backup = permanent::id_from_unit().map(|id| permanent::backup_file(options, &id)).transpose()?;
+        let result = self.serve(options, backup.as_deref()).await;
+        // A backup remains if the wire has not come up since a power failure.
+        result.and(backup.as_deref().map_or(Ok(()), original::restore))
+    }
+
+    async fn serve(&self, options: &Options, backup: Option<&Path>) -> Result<()> {
         let namespace = self.target.find()?;
         let (id, _entry) = self.enter(options, &namespace)?;
         let interface = self.interface(&id);
@@ -66,9 +84,7 @@ impl Connect {
         let result = sdk::serve(async {
             client.open().await.map_err(|error| Grant::Connect.explain(error, &self.service))?;
             let mut granted = client.granted.subscribe();
-            let backup =
-                permanent::id_from_unit().map(|id| permanent::backup_file(options, &id)).transpose()?;
-            let preserve = |path| original::preserve(path, backup.as_deref());
+            let preserve = |path| original::preserve(path, backup);
             let _undo = self.resolv_conf.as_deref().map(preserve).transpose()?;
             self.write_files(options, &granted.borrow())?;
             let vwire = Vwire::from(&*granted.borrow());

@@ -25,9 +25,9 @@ pub(crate) const UPLINK_POLL: Duration = Duration::from_secs(3);
 pub(crate) const RESTART_PAUSE: Duration = Duration::from_secs(3);
 /// Time for the first report of a permanent agent. An offer makes three calls before it.
 pub(crate) const FIRST_START_TIMEOUT: Duration = CALL_TIMEOUT.saturating_mul(4);
-/// Requests for a permanent wire's previous addresses, [`RESTART_PAUSE`] apart. After a power failure, the endpoint keeps
-/// them for the old wire until its lease of 30 s expires.
-pub(crate) const ADDRESS_ATTEMPTS: usize = 13;
+/// Pause before the second and last request for a permanent wire's previous addresses. After a power failure, the endpoint
+/// keeps them for the old wire until its lease of 30 s expires. Each request reserves another address, so there are only two.
+pub(crate) const ADDRESS_WAIT: Duration = Duration::from_secs(35);
 
 /// Bytes of an agent's report. It describes one connection, which the manager limits to 7 KiB.
 pub(crate) const REPORT_MAX: usize = 64 << 10;

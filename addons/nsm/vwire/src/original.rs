@@ -3,6 +3,7 @@
 //! A permanent wire also keeps the original in a backup until then, because a power failure skips the restoration.
 
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -17,6 +18,25 @@ struct Original {
     /// Absent if the file did not exist.
     text: Option<String>,
     had_directory: bool,
+}
+
+/// Checks that only root decides where `path` leads, because a unit writes to it as root after each boot.
+pub(crate) fn check_permanent(path: &Path) -> Result<()> {
+    ensure!(path.is_absolute(), "with --permanent, give --resolv-conf an absolute path");
+    for ancestor in path.ancestors() {
+        let Ok(metadata) = ancestor.symlink_metadata() else { continue };
+        ensure!(
+            metadata.uid() == 0 && (metadata.is_symlink() || metadata.mode() & 0o022 == 0),
+            "users other than root can change {}: with --permanent, give --resolv-conf a path below /etc/netns",
+            ancestor.display()
+        );
+        if metadata.is_symlink() {
+            // This also rejects a loop of links.
+            ancestor.metadata().with_context(|| format!("cannot follow the link {}", ancestor.display()))?;
+            check_permanent(&ancestor.with_file_name(ancestor.read_link()?))?;
+        }
+    }
+    Ok(())
 }
 
 /// Ensures that the file is later restored, or removed if it does not exist yet. The file stays locked until

@@ -22,6 +22,8 @@ use crate::original;
 
 /// The variable in which a unit passes the ID to its agent.
 const ID: &str = "HOPMESH_WIRE_PERMANENT";
+/// The variable by which systemd identifies one run of any unit.
+const INVOCATION: &str = "INVOCATION_ID";
 
 /// The ID that this process has received from its unit.
 pub(crate) fn id_from_unit() -> Option<String> {
@@ -36,15 +38,21 @@ pub(crate) async fn create(options: &Options, agent: Agent, target: &Target) -> 
         "--permanent needs systemd, and a node that runs as its service: see `hopmesh install --help`"
     );
     let namespace = target.check_permanent()?;
-    let arguments = std::env::args_os().skip(1).map(|argument| argument.into_string().ok());
-    let arguments =
-        arguments.collect::<Option<_>>().context("with --permanent, all arguments must be UTF-8")?;
+    let arguments = own_arguments()?;
     let Agent { id, service, interface, .. } = agent;
     let new = Permanent { id, network: options.network.clone(), service, interface, arguments };
-    let is_same = |old: &&Permanent| old.id == new.id || old.command() == new.command();
+    let is_same = |old: &&Permanent| old.command() == new.command();
     if let Some(Permanent { id, .. }) = Permanent::all(options).iter().find(is_same) {
         bail!("this command is already permanent as {id}: see `hopmesh wire list`");
     }
+    if let Some(Permanent { id, .. }) = Permanent::of_machine().find(|old| are_in_conflict(old, &new)) {
+        bail!(
+            "{id} is permanent in this namespace, and after a reboot a wire would create it without an offer's \
+             filter: use another namespace, or write your own unit"
+        );
+    }
+    let find_predecessor = || Agent::all(options).into_iter().find(|agent| agent.id == new.id);
+    let predecessor = find_predecessor();
     let unit = unit_file(&new, &std::env::current_exe()?.to_string_lossy(), namespace)?;
     let mut hangup = signal(SignalKind::hangup())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -53,13 +61,16 @@ pub(crate) async fn create(options: &Options, agent: Agent, target: &Target) -> 
     let _not_left_over = fs::remove_file(&path);
     let socket = tokio::net::UnixDatagram::bind(&path)?;
     let started = tokio::select! {
-        started = start(options, &new, &unit, &socket) => started,
+        started = start(options, &new, &unit, predecessor.as_ref(), &socket) => started,
         _ = hangup.recv() => Err(anyhow!("interrupted")),
         _ = interrupt.recv() => Err(anyhow!("interrupted")),
         _ = terminate.recv() => Err(anyhow!("interrupted")),
     };
     let _already_removed = fs::remove_file(path);
     let output = started.map_err(|error| match remove(options, &new) {
+        Ok(()) if predecessor.is_some() && find_predecessor().is_none() => {
+            anyhow!("{error:#}; the running wire has ended too: connect again")
+        }
         Ok(()) => error,
         Err(second) => {
             anyhow!("{error:#}; its unit remains ({second:#}): run `hopmesh wire close {}`", new.id)
@@ -70,6 +81,37 @@ pub(crate) async fn create(options: &Options, agent: Agent, target: &Target) -> 
         return Ok(());
     }
     print_line(format!("It returns after a reboot, until you run `hopmesh wire close {}`.", new.id))
+}
+
+fn own_arguments() -> Result<Vec<String>> {
+    let arguments = std::env::args_os().skip(1).map(|argument| argument.into_string().ok());
+    arguments.collect::<Option<_>>().context("with --permanent, all arguments must be UTF-8")
+}
+
+/// Whether one is a wire whose unit would create the namespace for which the other, an offer, waits.
+fn are_in_conflict(one: &Permanent, other: &Permanent) -> bool {
+    let namespace = |permanent: &Permanent| {
+        let mut words = permanent.arguments.iter().flat_map(|argument| argument.splitn(2, '='));
+        words.find(|word| *word == "--netns").and_then(|_| words.next()).map(String::from)
+    };
+    one.interface.is_some() != other.interface.is_some()
+        && namespace(one).is_some_and(|name| namespace(other) == Some(name))
+}
+
+/// Whether `agent` runs this same command in the background, and not for another unit.
+pub(crate) fn can_take_over(agent: &Agent) -> bool {
+    let read = |name: &str| -> Vec<String> {
+        let bytes = fs::read(format!("/proc/{}/{name}", agent.pid)).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).split_terminator('\0').map(Into::into).collect()
+    };
+    let environment = read("environ");
+    let variable = |name: &str| environment.iter().find_map(|one| one.strip_prefix(name)?.strip_prefix('='));
+    let running =
+        Permanent { arguments: read("cmdline").into_iter().skip(1).collect(), ..Default::default() };
+    let own = Permanent { arguments: own_arguments().unwrap_or_default(), ..Default::default() };
+    variable(agent::DETACHED).is_some()
+        && variable(INVOCATION).is_none_or(|id| std::env::var(INVOCATION).is_ok_and(|own| own == id))
+        && running.command() == own.command()
 }
 
 /// Sends an agent's report to the command that has created its unit. No command waits at later starts.
@@ -130,12 +172,13 @@ async fn start(
     options: &Options,
     new: &Permanent,
     unit_file: &str,
+    predecessor: Option<&Agent>,
     reports: &tokio::net::UnixDatagram,
 ) -> Result<String> {
     let unit = new.unit();
     durable::write(&new.path(), unit_file.as_bytes(), durable::PUBLIC)
         .with_context(|| format!("cannot write {}", new.path().display()))?;
-    if let Some(predecessor) = Agent::all(options).iter().find(|agent| agent.id == new.id) {
+    if let Some(predecessor) = predecessor {
         // A killed agent leaves its wire to the next one.
         predecessor.stop(options, Signal::KILL).await?;
     }
