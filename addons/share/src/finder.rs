@@ -16,10 +16,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use sdk::TokenBucket;
 use wire::SplitMix64;
 
 use crate::limits::{
-    LOOKUP_DELAY, PATH_PENALTY, PATH_TIMEOUT, PING_INTERVAL, PUNCH_TIMEOUT, SEARCH_BURST, SILENT_PATH_TIMEOUT,
+    LOOKUP_DELAY, PATH_PENALTY, PATH_TIMEOUT, PING_INTERVAL, PUNCH_TIMEOUT, REFERRAL_RATE, SEARCH_BURST,
+    SILENT_PATH_TIMEOUT,
 };
 use crate::location::{Location, may_refer};
 use crate::message::{Kind, Message, RendezvousId};
@@ -74,6 +76,10 @@ pub(crate) struct Finder {
     /// The routes with failed handshakes, and the ends of their penalties.
     avoided: BTreeMap<Route, Instant>,
     introduction: Option<Attempt>,
+    /// Counts the introductions that relayed Pongs start.
+    referrals: TokenBucket,
+    /// The gateway that we keep only because it carried the path when the owner's record dropped it.
+    retired: Option<SocketAddr>,
     upgrade: Upgrade,
     dht: Schedule,
     actions: Actions,
@@ -105,6 +111,8 @@ impl Finder {
             silent: None,
             avoided: BTreeMap::new(),
             introduction: None,
+            referrals: TokenBucket::default(),
+            retired: None,
             upgrade: Upgrade::new(ping, random, now),
             dht: Schedule::new(if has_shortcut { now + LOOKUP_DELAY } else { now }),
             actions: Actions::new(),
@@ -190,12 +198,16 @@ impl Finder {
             && self.is_searching(now)
             && pong.address.is_ipv4()
             && may_refer(gateway, pong.address)
+            && self.referrals.take(REFERRAL_RATE, 1, now)
         {
             // The owner has opened its NAT, so our probes cannot disturb it.
             self.location.reflexive = vec![pong.address];
             self.introduction = Some(Attempt::introduction(&self.location.reflexive, self.ping, now));
         }
-        let replaces = |old: Path| old.route == route || (old.route.is_relayed() && !route.is_relayed());
+        let replaces = |old: Path| match old.route {
+            Route::Relayed { gateway, .. } if !route.is_relayed() || self.retired == Some(gateway) => true,
+            Route::Relayed { .. } | Route::Direct { .. } => old.route == route,
+        };
         if self.path.is_none_or(replaces) && self.avoided.get(&route).is_none_or(|end| *end <= now) {
             self.answered = now;
             self.upgrade.round_trip = now.saturating_duration_since(self.pinged);

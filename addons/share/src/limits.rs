@@ -84,6 +84,9 @@ pub(crate) const LOOKUP_DELAY: Duration = Duration::from_millis(750);
 pub(crate) const INTRODUCTION_TTL: u8 = 4;
 /// Probes to one unverified address, which may be a victim's. That makes five in an attempt.
 pub(crate) const INTRODUCTION_RATE: Rate = Rate::per_second(1, 2);
+/// Introductions that a visitor starts for the address in a relayed Pong. Each gateway causes one such Pong a second,
+/// but a hostile one can send any number.
+pub(crate) const REFERRAL_RATE: Rate = Rate::per_second(1, 2);
 /// Time from the first openers to the first probes. It lets the other side send its openers.
 pub(crate) const PUNCH_DELAY: Duration = Duration::from_millis(200);
 /// Addresses that an owner punches at a time. Anyone can supply an address, so this bounds the traffic that
@@ -138,17 +141,23 @@ pub(crate) const ATTEMPT_SOCKETS: u16 = 256;
 /// Datagrams of an owner's surveys and negotiated attempts. The burst covers about 12 attempts. The rate covers one
 /// 2,048-port search a minute.
 pub(crate) const NEGOTIATION_RATE: Rate = Rate::per_second(NEGOTIATION_SECOND_COST, 8192);
-/// An attempt costs its subscriber at least this many datagrams a second, because only one attempt runs at a time.
+/// While this much of [`NEGOTIATION_RATE`] is left, a subscriber may exceed its probes, because a school has many
+/// visitors behind one address. It is three quarters, and more than the largest attempt.
+pub(crate) const NEGOTIATION_RESERVE: u64 = 6144;
+/// A second of an attempt costs this much of its subscriber's time budget, because only one attempt runs at a time.
 pub(crate) const NEGOTIATION_SECOND_COST: u64 = 32;
-/// One subscriber gets a quarter of [`NEGOTIATION_RATE`]. Even if the largest attempt overdraws it, the total has a rest.
+/// One subscriber gets a quarter of [`NEGOTIATION_RATE`], and of the time. Even if the largest attempt overdraws it,
+/// the total has a rest.
 pub(crate) const SOURCE_NEGOTIATION_RATE: Rate = Rate::per_second(NEGOTIATION_SECOND_COST / 4, 2048);
-/// Probes of a visitor's negotiated attempts, whose target the owner can choose freely. The burst covers the
-/// escalation to the widest search.
+/// Probes of a visitor's negotiated attempts, whose target the owner can choose freely. The widest search can
+/// overdraw the burst, and the next offer then waits a second for every four probes of debt.
 pub(crate) const UPGRADE_RATE: Rate = Rate::per_second(4, 4096);
 /// Spare sockets that carry the paths of an owner's visitors. Further visitors stay relayed.
 pub(crate) const HELD_SOCKETS_MAX: u16 = 128;
 /// Such sockets for the visitors of one subscriber, so that it leaves room for others.
 pub(crate) const SOURCE_HELD_SOCKETS_MAX: usize = HELD_SOCKETS_MAX as usize / 8;
+/// While the owner holds fewer such sockets, a subscriber may exceed its part.
+pub(crate) const IDLE_HELD_SOCKETS_MAX: usize = HELD_SOCKETS_MAX as usize / 2;
 /// Such a socket is closed after this time without a ping. Its connection has ended by then.
 pub(crate) const HELD_SOCKET_TIMEOUT: Duration = Duration::from_millis(IDLE_TIMEOUT_MS as u64);
 /// Spare sockets get 1/N of the open files. With the usual limit of 1024, that is enough for an attempt.

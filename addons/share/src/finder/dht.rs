@@ -1,4 +1,5 @@
 //! Uses the DHT while there is no path: follows the owner's location, and announces our address in its mailbox.
+//! An unanswered offer causes one lookup too, because the owner may have chosen other gateways.
 
 use std::net::{SocketAddr, SocketAddrV4};
 use std::time::{Duration, Instant};
@@ -6,6 +7,7 @@ use std::time::{Duration, Instant};
 use super::{Finder, Output, Purpose};
 use crate::limits::{LOOKUP_PAUSE, LOOKUP_PAUSE_MAX, PUNCH_TIMEOUT};
 use crate::location::{Location, Record};
+use crate::traversal::Route;
 
 /// A task for the DHT client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +70,12 @@ impl Finder {
         if location.gateways.is_empty() {
             location.gateways = old.gateways;
         }
+        // The new gateways may be unreachable for us, so the working one stays until another one answers.
+        self.retired = match self.path.map(|path| path.route) {
+            Some(Route::Relayed { gateway, .. }) if !location.gateways.contains(&gateway) => Some(gateway),
+            _ => None,
+        };
+        location.gateways.extend(self.retired);
         self.location = Location { nodes: old.nodes, ..location };
         self.dht.probe_without_punch_at = None;
         self.introduction = None;
@@ -75,6 +83,7 @@ impl Finder {
     }
 
     pub(crate) fn handle_lookup_end(&mut self, now: Instant) {
+        self.upgrade.needs_lookup = false;
         self.dht.lookup = Step::Due(now + self.lookup_pause(now));
     }
 
@@ -90,6 +99,10 @@ impl Finder {
         let dht = &mut self.dht;
         if dht.is_stopped {
             return Some(Output::Stopped);
+        }
+        if self.upgrade.needs_lookup {
+            let was_running = std::mem::replace(&mut dht.lookup, Step::Running) == Step::Running;
+            return (!was_running).then_some(Output::Dht(DhtTask::LookUp));
         }
         let steps = [(&mut dht.lookup, DhtTask::LookUp), (&mut dht.announcement, DhtTask::Announce)];
         if self.path.is_some() {

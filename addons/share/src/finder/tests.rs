@@ -272,3 +272,52 @@ fn an_owner_with_ever_new_offers_cannot_keep_its_visitor_probing() {
     }
     assert!((4000..20_000).contains(&probes), "{probes} probes in an hour");
 }
+
+#[test]
+fn a_flood_of_pongs_causes_only_a_few_probes_a_second() {
+    let mut test = Test::visit(with_gateway());
+    let mut probes = 0;
+    for token in 0..6000 {
+        let pong = Message { kind: Kind::Pong, address: public(66), token, ..test.finder.ping };
+        test.finder.handle_message(RELAYED, pong, &[], test.now);
+        probes += test.run(SECOND / 100).sent.iter().filter(|(_, kind)| *kind == Kind::Ping).count();
+    }
+    assert!((1..=3 * 60).contains(&probes), "{probes} probes in a minute");
+}
+
+#[test]
+fn an_unanswered_offer_moves_the_visitor_to_a_current_gateway_once_that_answers() {
+    let mut test = Test::visit(with_gateway());
+    let mut tasks = vec![];
+    let end = test.now + 9 * SECOND;
+    test.pong(RELAYED);
+    while test.now < end {
+        match test.finder.poll_output(test.now) {
+            Output::Socket(Action::Send { route, datagram, .. }) => {
+                let message = Message::decode(&datagram).unwrap().0;
+                let answer = if message.kind == Kind::Hello {
+                    Message { kind: Kind::Cookie, address: VISITOR, ..message }
+                } else if route == RELAYED {
+                    Message { kind: Kind::Pong, token: 5, ..test.finder.ping }
+                } else {
+                    continue;
+                };
+                test.finder.handle_message(route, answer, &[], test.now);
+            }
+            Output::Dht(task) => tasks.push(task),
+            Output::Wait(deadline) => test.now = deadline,
+            Output::Socket(_) | Output::Stopped => {}
+        }
+    }
+    assert_eq!(tasks, [DhtTask::LookUp]);
+    let current = Location { gateways: vec![GATEWAYS[1]], ..behind_nat() };
+    test.finder.handle_record(Record::Located(current), 1, test.now);
+    test.finder.handle_lookup_end(test.now);
+    let outputs = test.receive(Route::main(GATEWAY), Kind::Cookie, VISITOR);
+    assert_eq!(outputs.sent, [(RELAYED, Kind::Ping)], "the working gateway must stay");
+    assert_eq!(outputs.dht, []);
+    let moved = Route::Relayed { gateway: GATEWAYS[1], id: ID, visitor: VISITOR };
+    test.pong(moved);
+    test.pong(RELAYED);
+    assert_eq!(test.route(), Some(moved));
+}

@@ -18,6 +18,8 @@ pub(super) struct Upgrade {
     pub(super) local: Local,
     /// The latest round-trip time on the relayed path.
     pub(super) round_trip: Duration,
+    /// Whether an offer on this path has had no answer since the last lookup in the DHT.
+    pub(super) needs_lookup: bool,
     ping: Message,
     random: SplitMix64,
     escalation: Escalation,
@@ -53,6 +55,7 @@ impl Upgrade {
         Self {
             local: Local::default(),
             round_trip: Duration::ZERO,
+            needs_lookup: false,
             ping,
             random,
             escalation: Escalation::default(),
@@ -65,6 +68,7 @@ impl Upgrade {
 
     /// Ends the current stage, because the path has changed. Only the socket of the last direct path stays open.
     pub(super) fn handle_route(&mut self, route: Option<Route>, actions: &mut Actions, now: Instant) {
+        self.needs_lookup = false;
         let mut result = PunchResult::Failed;
         if let Some(Route::Direct { socket, address }) = route {
             self.kept = socket;
@@ -128,7 +132,9 @@ impl Upgrade {
                 Stage::Idle(deadline) | Stage::Offered { deadline, .. } if now < *deadline => {
                     return Some(*deadline);
                 }
-                Stage::Idle(_) if !self.budget.has(UPGRADE_RATE, 0, now) => self.back_off(now),
+                Stage::Idle(_) if !self.budget.has(UPGRADE_RATE, 0, now) => {
+                    self.stage = Stage::Idle(now + OFFER_DELAY)
+                }
                 Stage::Idle(_) => {
                     let hello = Message::new(Kind::Hello, id, self.random.draw());
                     let survey = Survey::start(hello, gateway, gateways, self.local.clone(), actions, now);
@@ -139,7 +145,10 @@ impl Upgrade {
                     Progress::Done(Some(side)) => self.offer(route, side, actions, now),
                     Progress::Done(None) => self.back_off(now),
                 },
-                Stage::Offered { .. } => self.back_off(now),
+                Stage::Offered { .. } => {
+                    self.needs_lookup = true;
+                    self.back_off(now);
+                }
                 Stage::Punching(running) => match running.attempt.advance(actions, now) {
                     Progress::Wait(deadline) => return Some(deadline),
                     Progress::Done(result) => self.finish(result, now),
@@ -204,5 +213,26 @@ impl Upgrade {
             self.escalation.handle_over(attempt, now);
         }
         self.stage = Stage::Idle(self.escalation.next_try().unwrap_or(now).max(now + OFFER_DELAY));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::traversal::tests::{GATEWAYS, ID, public};
+
+    #[test]
+    fn a_visitor_waits_no_longer_than_its_budget_needs() {
+        let start = Instant::now();
+        let route = Route::Relayed { gateway: GATEWAYS[0], id: ID, visitor: public(20) };
+        let mut upgrade = Upgrade::new(Message::new(Kind::Ping, ID, 1), SplitMix64::new(1), start);
+        upgrade.budget.charge(UPGRADE_RATE, 5700, start);
+        let mut actions = Actions::new();
+        let mut now = start;
+        while !upgrade.budget.has(UPGRADE_RATE, 0, now) {
+            now = upgrade.advance(route, &GATEWAYS, &mut actions, now).unwrap();
+        }
+        assert!(actions.is_empty() && !upgrade.budget.has(UPGRADE_RATE, 0, now - 2 * OFFER_DELAY));
+        assert_eq!(upgrade.pause, OFFER_DELAY);
     }
 }

@@ -11,8 +11,8 @@ use wire::SplitMix64;
 use super::budget::Budget;
 use super::{Owner, punch};
 use crate::limits::{
-    ATTEMPT_SOCKETS, HELD_SOCKET_TIMEOUT, HELD_SOCKETS_MAX, PUNCH_DELAY, ROUND_TRIP_MAX,
-    SOURCE_HELD_SOCKETS_MAX,
+    ATTEMPT_SOCKETS, HELD_SOCKET_TIMEOUT, HELD_SOCKETS_MAX, IDLE_HELD_SOCKETS_MAX, PUNCH_DELAY,
+    ROUND_TRIP_MAX, SOURCE_HELD_SOCKETS_MAX,
 };
 use crate::message::{Kind, Message};
 use crate::traversal::{Action, Actions, Attempt, Offer, Progress, Route, Survey};
@@ -123,7 +123,8 @@ impl Negotiator {
         let subscriber = BlockSize::SUBSCRIBER.block_of(visitor.ip());
         let first_socket = self.free_sockets()?;
         let held = self.held.values().filter(|held| held.subscriber == subscriber).count();
-        if held >= SOURCE_HELD_SOCKETS_MAX || !self.budget.take_survey(subscriber, now) {
+        let has_room = held < SOURCE_HELD_SOCKETS_MAX || self.held.len() < IDLE_HELD_SOCKETS_MAX;
+        if !has_room || !self.budget.take_survey(subscriber, now) {
             return None;
         }
         let request = Request { subscriber, accepted: now, route, header, theirs, first_socket };

@@ -4,7 +4,7 @@ use nat::{EscalationLevel, Side, SocketId};
 use wire::{Candidate, Dependence, NatProfile};
 
 use super::*;
-use crate::limits::{HELD_SOCKET_TIMEOUT, ROUND_TRIP_MAX, SOURCE_HELD_SOCKETS_MAX};
+use crate::limits::{HELD_SOCKET_TIMEOUT, HELD_SOCKETS_MAX, ROUND_TRIP_MAX};
 use crate::traversal::Offer;
 use crate::traversal::tests::{Facts, GATEWAYS, ID, public};
 
@@ -219,16 +219,30 @@ fn one_subscriber_leaves_time_and_probes_for_others() {
             busy += test.now - offered;
             test.now += Duration::from_secs(1);
         }
-        assert!(busy < 6 * MINUTE && probes < 14_000, "{mapping:?}: {probes} probes in {busy:?}");
+        assert!(busy < 7 * MINUTE && probes < 45_000, "{mapping:?}: {probes} probes in {busy:?}");
         assert!(test.win(public(22), 0));
     }
 }
 
 #[test]
-fn one_subscriber_holds_only_a_few_sockets_and_only_while_it_uses_them() {
+fn an_idle_owner_serves_a_crowd_behind_one_address() {
     let mut test = Test::new();
-    let won = (1..100).take_while(|&socket| test.win(VISITOR, socket)).count();
-    assert_eq!(won, SOURCE_HELD_SOCKETS_MAX);
+    for number in 0..200 {
+        assert!(test.win(VISITOR, 0), "visitor {number}");
+        test.now += Duration::from_secs(2);
+    }
+}
+
+#[test]
+fn one_subscriber_holds_only_half_of_the_sockets_and_only_while_it_uses_them() {
+    let mut test = Test::new();
+    let wins = |&socket: &u16| {
+        test.now += Duration::from_secs(2);
+        (1..socket).for_each(|held| test.ping(VISITOR, held));
+        test.win(VISITOR, socket)
+    };
+    let won = (1..100).take_while(wins).count();
+    assert_eq!(won, usize::from(HELD_SOCKETS_MAX / 2));
     assert!(test.win(public(22), 100));
     test.now += HELD_SOCKET_TIMEOUT / 2;
     test.ping(VISITOR, 1);
