@@ -15,16 +15,19 @@ const OLDEST: &str = "3b3775b";
 const TESTED: &str = "tests/compatibility/tested";
 /// Sources of formats without derived encodings: the protocols, the policy language, links, journals and the frame of
 /// state files.
-const HANDWRITTEN: [&str; 11] = [
+const HANDWRITTEN: [&str; 14] = [
     "wire/src/",
     "policy/src/",
     "addons/nsm/protocol/src/",
     "addons/share/src/link.rs",
+    "addons/share/src/location.rs",
     "addons/share/src/message.rs",
     "addons/share/src/traversal/offer.rs",
+    "addons/share/src/tunnel.rs",
     "addons/share/src/web.rs",
     "addons/share/https/src/greeting.rs",
     "addons/share/https/src/token.rs",
+    "addons/share/https/src/tunnel.rs",
     "addons/hub/src/journal.rs",
     "src/store/frame.rs",
 ];
@@ -107,6 +110,7 @@ mod tests {
             |path, text: &str| Fingerprint::of(vec![(path, text.into())]).0 != Fingerprint::of(vec![]).0;
         assert!(matters("wire/src/invite.rs", "const LENGTH: usize = 1;"));
         assert!(matters("addons/work/src/new.rs", "#[derive(Deserialize)] struct New;"));
+        assert!(matters("addons/share/src/location.rs", "const TAG: u8 = 1;"));
         assert!(!matters("wire/src/invite.rs", "/// A comment."));
         assert!(!matters("wire/src/record/tests.rs", "fn test() {}"));
         assert!(!matters("cli/src/top.rs", "fn draw() {}"));
