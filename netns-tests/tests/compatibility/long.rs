@@ -142,7 +142,8 @@ fn the_add_ons_of_both_versions_work_together() {
 
         let session = format!("mosquitto_sub -c -i logger -q 2 -t log/{name}");
         let _ = to.run(&words(&format!("{session} -E"))).ok();
-        let publish = format!("mosquitto_pub -q 2 -t log/{name} -m stored --will-topic gone --will-payload x");
+        let publish =
+            format!("mosquitto_pub -q 2 -t log/{name} -m stored --will-topic gone --will-payload x");
         let _ = from.run(&words(&publish)).ok();
         assert_eq!(to.run(&words(&format!("{session} -C 1"))).ok(), "stored\n");
 
