@@ -178,7 +178,7 @@ impl Request {
         actions.push_back(self.route.send(Message { token: 0, ..self.header }, &answer.encode()));
         let round_trip = Duration::from_millis(self.header.token).min(ROUND_TRIP_MAX);
         let strategy = strategy_on(level, &ours, &theirs);
-        tracing::debug!("negotiated with {:?}: {strategy}", theirs.aim());
+        tracing::debug!("negotiated {strategy} between {ours:?} and {theirs:?}");
         let start = now + round_trip / 2 + PUNCH_DELAY;
         let params = PunchParams { ours, theirs, strategy, first_socket: self.first_socket, seed, start };
         Stage::Punching(self.clone().into(), Attempt::negotiated(params, punch()).into())

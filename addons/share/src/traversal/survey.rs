@@ -34,6 +34,8 @@ pub(crate) struct Survey {
     /// The addresses that have answered the main socket.
     answering: Vec<SocketAddr>,
     pending: BTreeSet<(SocketId, SocketAddr)>,
+    /// The answers to fresh sockets in this round, by socket and by the position of the asked address in `answering`.
+    samples: BTreeMap<(SocketId, usize), SocketAddr>,
     /// The number of open fresh sockets.
     sockets: u16,
     rounds: u8,
@@ -59,6 +61,7 @@ impl Survey {
             gateways: BTreeMap::new(),
             answering: vec![],
             pending: BTreeSet::new(),
+            samples: BTreeMap::new(),
             sockets: 0,
             rounds: 1,
             resend_at: now + SURVEY_RESEND,
@@ -94,10 +97,11 @@ impl Survey {
         if !self.pending.remove(&(socket, address)) || !may_refer(gateway, cookie.address) {
             return;
         }
-        self.seen.insert(Observer::Server(gateway), address, socket, cookie.address, now);
         if socket != SocketId::MAIN {
-            return;
+            let position = self.answering.iter().position(|asked| *asked == address);
+            return self.samples.extend(position.map(|position| ((socket, position), cookie.address)));
         }
+        self.seen.insert(Observer::Server(gateway), address, socket, cookie.address, now);
         self.answering.push(address);
         let other_port = payload.first_chunk().map_or(0, |port| u16::from_be_bytes(*port));
         if address == gateway && ![0, gateway.port()].contains(&other_port) {
@@ -122,6 +126,7 @@ impl Survey {
             return Progress::Wait(self.deadline.min(self.resend_at));
         }
         self.pending.clear();
+        self.record_samples(now);
         let first = SocketId(SURVEY_FIRST_SOCKET);
         if self.sockets > 0 {
             actions.push_back(Action::Close { first, count: self.sockets });
@@ -139,6 +144,15 @@ impl Survey {
         self.resend_at = now + SURVEY_RESEND;
         self.deadline = now + SURVEY_ROUND_TIMEOUT;
         Progress::Wait(self.resend_at)
+    }
+
+    /// `nat` finds a sequence of ports by their order, so it gets them as the Hellos were sent. The answers are read
+    /// from many sockets, in any order.
+    fn record_samples(&mut self, now: Instant) {
+        for ((socket, position), observed) in std::mem::take(&mut self.samples) {
+            let asked = self.answering[position];
+            self.seen.insert(Observer::Server(self.gateways[&asked]), asked, socket, observed, now);
+        }
     }
 
     /// The padding makes room for the gateway's other port in the answer.
@@ -171,5 +185,40 @@ impl Survey {
             public: Some(public),
             predicted: self.seen.predicted(now),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::Ports;
+
+    use super::*;
+    use crate::traversal::tests::{GATEWAYS, ID, public};
+
+    #[test]
+    fn sequential_ports_are_recognised_although_the_answers_are_read_in_reverse() {
+        let now = Instant::now();
+        let hello = Message::new(Kind::Hello, ID, 1);
+        let mut actions = Actions::new();
+        let mut survey = Survey::start(hello, GATEWAYS[0], &[], Local::default(), &mut actions, now);
+        let mut last_port = 20_000;
+        let side = loop {
+            let mut answers = vec![];
+            for action in actions.drain(..) {
+                if let Action::Send { route, .. } = action {
+                    last_port += 1;
+                    answers.push((route, SocketAddr::new(public(20).ip(), last_port)));
+                }
+            }
+            for (route, address) in answers.into_iter().rev() {
+                let cookie = Message { kind: Kind::Cookie, address, ..hello };
+                survey.handle_cookie(route, cookie, &1_u16.to_be_bytes(), &mut actions, now);
+            }
+            if let Progress::Done(side) = survey.advance(&mut actions, now) {
+                break side.unwrap();
+            }
+        };
+        assert_eq!(side.profile.ports, Ports::Sequential { step: 1 });
+        assert_eq!(side.predicted, Some(last_port));
     }
 }
