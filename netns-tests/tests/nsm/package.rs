@@ -71,16 +71,7 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
         assert_eq!(device(&ada), first, "{unit}");
     }
 
-    let error = refusal(&ada, "hopmesh wire connect db --netns app --interface db --permanent");
-    assert!(error.contains("or in a unit"), "{error}");
-    ada.shell("systemctl stop echo db-wire");
-    wait_until("systemd has dropped the device", DEADLINE, || device(&ada).is_empty().then_some(()));
-    ada.shell("systemctl start db-wire && systemctl stop hopmesh@home");
-    wait_until("a stopped node keeps no device", DEADLINE, || device(&ada).is_empty().then_some(()));
-    ada.shell(
-        "systemctl stop db-wire && rm /run/systemd/system/db-wire.service && systemctl start hopmesh@home",
-    );
-
+    stop_the_unit(&ada);
     make_permanent(&ada);
     keep_permanent(&ada);
     reboot_and_close(&mut ada);
@@ -100,6 +91,19 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     wait_until("the wire has ended", 2 * DEADLINE, || device(&ada).is_empty().then_some(()));
     ada.shell("systemctl stop hopmesh@home");
     only_the_user_is_left(&ada, &before, "hopmesh-nsm");
+}
+
+/// The README's unit cannot be taken over, and its device ends with it or with the node.
+fn stop_the_unit(ada: &Booted) {
+    let error = refusal(ada, "hopmesh wire connect db --netns app --interface db --permanent");
+    assert!(error.contains("or in a unit"), "{error}");
+    ada.shell("systemctl stop echo db-wire");
+    wait_until("systemd has dropped the device", DEADLINE, || device(ada).is_empty().then_some(()));
+    ada.shell("systemctl start db-wire && systemctl stop hopmesh@home");
+    wait_until("a stopped node keeps no device", DEADLINE, || device(ada).is_empty().then_some(()));
+    ada.shell(
+        "systemctl stop db-wire && rm /run/systemd/system/db-wire.service && systemctl start hopmesh@home",
+    );
 }
 
 /// The index and addresses of the interface `db` in the namespace `app`.
@@ -221,7 +225,8 @@ fn reboot_and_close(ada: &mut Booted) {
 /// Checks that the takeover finds the second of two equal wires, and reports its end if the unit cannot start.
 fn fail_to_take_over(ada: &Booted) {
     let connect = "hopmesh wire connect db --netns app --json";
-    let [first, second] = [(); 2].map(|()| ada.shell(connect).parse::<Value>().unwrap()["id"].clone());
+    let [first, second] =
+        [(); 2].map(|()| ada.shell(connect).parse::<Value>().expect("the output is JSON")["id"].clone());
     let folder = "/run/systemd/system/hopmesh-wire@.service.d";
     ada.shell(&format!("hopmesh wire close {first} && mkdir {folder}"));
     ada.shell(&format!("printf '[Service]\\nExecStartPre=false\\n' >{folder}/fail.conf"));
