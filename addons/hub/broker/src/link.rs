@@ -8,7 +8,8 @@ use minicbor::{Decoder, decode};
 use crate::context::Receiver;
 use crate::frame::{Frame, Interest, Item, Outcome};
 use crate::limits::{
-    GREETING_INTERVAL, JOB_GRACE, LINK_UNSENT_MAX, PEER_FILTERS_MAX, SUBSCRIPTIONS_MAX, Time,
+    GREETING_INTERVAL, JOB_GRACE, JOB_PROBE_INTERVAL, LINK_UNSENT_MAX, PEER_FILTERS_MAX, SUBSCRIPTIONS_MAX,
+    Time,
 };
 use crate::loss::Loss;
 use crate::peer::{Absence, Generation, Link, Peer, PeerId, Record};
@@ -24,6 +25,7 @@ impl Broker {
         let (peer, context) = self.peer(id);
         peer.link = Some(Link { connection, ..Link::default() });
         peer.absence = None;
+        peer.next_probe = context.wake_after(JOB_PROBE_INTERVAL);
         context.sockets.entry(connection).or_default().receiver = Some(Receiver::Peer(id));
         self.greet(id, grants);
     }
