@@ -95,7 +95,7 @@ impl<E: Engine> Runner<E> {
 
     /// Commits the last changes after [`Runner::run`] was cancelled. No message leaves after this.
     pub(crate) async fn stop(&self) -> Result<()> {
-        let changes = self.state.borrow_mut().commits.start();
+        let changes = self.state.borrow_mut().commits.start(Instant::now());
         self.state.borrow_mut().commits.sync();
         self.store.commit(changes).await.map(drop)
     }
@@ -197,7 +197,7 @@ impl<E: Engine> Runner<E> {
     }
 
     async fn commit(&self) -> Result<()> {
-        let changes = self.state.borrow_mut().commits.start();
+        let changes = self.state.borrow_mut().commits.start(Instant::now());
         self.committed.notify_waiters();
         let room = self.store.commit(changes).await?;
         let state = &mut *self.state.borrow_mut();

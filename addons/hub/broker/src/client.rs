@@ -155,6 +155,7 @@ impl Broker {
         message: Message,
     ) -> Result<(), Reason> {
         let qos = message.qos;
+        let is_retained = message.retain;
         let unreleased = &self.sessions[&session_id].unreleased;
         let code = match qos {
             2 if unreleased.contains(&id) => PubackReasonCode::Success,
@@ -168,7 +169,10 @@ impl Broker {
             session.unreleased.insert(id);
             session.store(Key::Unreleased(session_id, id), (), context);
         }
+        session.has_unsynced_retained |= is_retained;
         if qos > 0 {
+            // A client may take an acknowledgement as a receipt for its earlier messages too.
+            context.needs_sync |= take(&mut session.has_unsynced_retained);
             let header = if qos == 1 { FixedHeader::Puback } else { FixedHeader::Pubrec };
             client.dialect.acknowledge(context.buffer(client.id), header, id, code as u8);
         }

@@ -39,6 +39,8 @@ pub(crate) struct Session {
     /// Whether the session survives a restart. If it has started without an expiry interval, only its will and its
     /// jobs are stored.
     pub is_persistent: bool,
+    /// Whether the client has retained a message since our last acknowledgement.
+    pub has_unsynced_retained: bool,
     /// Whether `record` is in the store.
     has_stored_record: bool,
     in_flight: BTreeMap<u16, Delivery>,

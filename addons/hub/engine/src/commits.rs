@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use crate::{Bytes, Output};
 
-/// Delay of a commit that no message waits for. A commit for each such change would wear out an SD card.
-const LAZY_COMMIT_DELAY: Duration = Duration::from_secs(1);
+/// Shortest interval of commits that no message waits for. A commit for each such change would wear out an SD card.
+const LAZY_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes that are read from sockets during one commit. This keeps a slow disk busy, and fits into any queue.
 const UNCOMMITTED_INPUT_MAX: usize = 256 << 10;
 
@@ -27,6 +27,8 @@ pub struct Commits {
     /// The same for the commit that the disk works on.
     current: Option<Vec<Output>>,
     is_committing: bool,
+    /// The earliest start of the next commit that no round has asked for.
+    next_lazy: Option<Instant>,
     /// The bytes that were read since the current commit started, while outputs were waiting.
     input: usize,
 }
@@ -77,12 +79,15 @@ impl Commits {
         } else if self.next.is_some() {
             Some(self.since.unwrap_or(now))
         } else {
-            self.since.map(|since| since + LAZY_COMMIT_DELAY)
+            self.since.map(|since| since.max(self.next_lazy.unwrap_or(since)))
         }
     }
 
     /// Starts a commit, and returns its changes.
-    pub fn start(&mut self) -> Changes {
+    pub fn start(&mut self, now: Instant) -> Changes {
+        if self.next.is_none() {
+            self.next_lazy = Some(now + LAZY_COMMIT_INTERVAL);
+        }
         self.current = self.next.take();
         self.is_committing = true;
         self.since = None;
@@ -125,7 +130,7 @@ mod tests {
         commits.sync();
         assert!(!passes(&mut commits, 1));
         assert_eq!(commits.due(now), Some(now));
-        assert_eq!(commits.start().len(), 1);
+        assert_eq!(commits.start(now).len(), 1);
         assert!(!passes(&mut commits, 2));
         commits.set("b".into(), None, now);
         commits.sync();
@@ -133,22 +138,24 @@ mod tests {
         assert_eq!(commits.due(now), None);
         assert_eq!(commits.finish(), [close(1), close(2)]);
         assert!(!passes(&mut commits, 4));
-        assert_eq!(commits.start().len(), 1);
+        assert_eq!(commits.start(now).len(), 1);
         assert_eq!(commits.finish(), [close(3), close(4)]);
         assert!(passes(&mut commits, 5));
     }
 
     #[test]
-    fn a_change_without_a_sync_delays_nothing_and_is_committed_later() {
+    fn a_change_without_a_sync_delays_nothing_and_causes_one_commit_a_second() {
         let now = Instant::now();
         let mut commits = Commits::default();
         commits.set("a".into(), None, now);
-        assert_eq!(commits.due(now), Some(now + LAZY_COMMIT_DELAY));
+        assert_eq!(commits.due(now), Some(now));
         assert!(passes(&mut commits, 1));
-        commits.start();
+        commits.start(now);
         assert!(passes(&mut commits, 2));
         commits.finish();
         assert_eq!(commits.due(now), None);
+        commits.set("b".into(), None, now);
+        assert_eq!(commits.due(now), Some(now + LAZY_COMMIT_INTERVAL));
     }
 
     #[test]
@@ -157,7 +164,7 @@ mod tests {
         commits.count_input(UNCOMMITTED_INPUT_MAX);
         assert!(!commits.is_behind());
         commits.sync();
-        commits.start();
+        commits.start(Instant::now());
         commits.count_input(UNCOMMITTED_INPUT_MAX);
         assert!(commits.is_behind());
         commits.finish();

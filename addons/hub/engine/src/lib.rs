@@ -67,7 +67,7 @@ pub enum Output {
     /// Send the waiting messages and close. The engine has already forgotten the connection.
     Close(ConnectionId),
     /// Store a value for [`Start::stored`], or delete it. Changes reach the disk in order, and those of a round
-    /// (between two `Wait`s) atomically. Without [`Output::Sync`], a crash loses those of the last second.
+    /// (between two `Wait`s) atomically. Without [`Output::Sync`], a crash may lose those of the last second.
     Store {
         /// Chosen by the engine.
         key: Bytes,

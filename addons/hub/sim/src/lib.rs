@@ -201,7 +201,7 @@ impl<E: Engine> Mesh<E> {
     pub fn restart(&mut self, hub: usize) {
         let state = &mut self.hubs[hub];
         let earlier = state.committing.take().map(|(_, changes)| changes);
-        let last = state.commits.start();
+        let last = state.commits.start(self.now);
         earlier.into_iter().chain([last]).for_each(|changes| state.write(changes));
         self.crash(hub);
     }
@@ -315,7 +315,7 @@ impl<E: Engine> Mesh<E> {
         let duration = self.disk_delay * self.below(101) as u32 / 100;
         let state = &mut self.hubs[hub];
         let Some((_, changes)) = state.committing.take() else {
-            state.committing = Some((self.now + duration, state.commits.start()));
+            state.committing = Some((self.now + duration, state.commits.start(self.now)));
             return;
         };
         state.write(changes);

@@ -4,7 +4,7 @@ use hub_broker::TopicSummary;
 use hub_engine::{Action, Grants};
 use hub_sim::UNIX;
 
-use super::client::{Client, NOTHING, SECOND, counter, fetch, mesh};
+use super::client::{Client, NOTHING, SECOND, counter, fetch, mesh, packet, text};
 
 #[test]
 fn retained_messages_converge_after_partitions_and_restarts() {
@@ -202,4 +202,16 @@ fn the_mesh_clock_keeps_its_lead_while_a_hub_is_off() {
     Client::clean(mesh, 1).retain(mesh, "t", "newer");
     mesh.heal();
     assert_eq!(fetch(mesh, 0), ["newer"]);
+}
+
+#[test]
+fn an_acknowledgement_also_covers_the_clients_earlier_retained_messages() {
+    let mesh = &mut mesh(1, 0);
+    let client = Client::clean(mesh, 0);
+    for topic in ["a", "b"] {
+        mesh.send(client.0, packet(0x31, &[&text(topic), b"with QoS 0"]));
+    }
+    client.publish(mesh, "other", "x", 1);
+    mesh.crash(0);
+    assert_eq!(fetch(mesh, 0).len(), 2);
 }
