@@ -113,10 +113,11 @@ fn list(devices: &BTreeMap<String, Rules>, options: &Options) -> String {
         return "There are no devices. Add one with `hopmesh hub device add NAME`.".into();
     }
     let mut table = sdk::Table::new();
-    table.row(["NAME", "TLS", "PUBLISH", "SUBSCRIBE"].map(str::to_owned));
+    table.row(["NAME", "TLS", "MAY", "TOPICS"].map(str::to_owned));
     for (name, rules) in devices {
         let tls = if rules.needs_tls { "yes" } else { "no" };
-        table.row([name.clone(), tls.into(), filters(&rules.publish), filters(&rules.subscribe)]);
+        table.row([name.clone(), tls.into(), "publish".into(), filters(&rules.publish)]);
+        table.row([name.clone(), tls.into(), "subscribe".into(), filters(&rules.subscribe)]);
     }
     table.render(options.screen()).iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
