@@ -290,15 +290,15 @@ fn a_clock_that_is_corrected_between_two_runs_ends_no_session() {
 fn a_qos_2_message_keeps_its_packet_id_after_a_crash() {
     let mesh = &mut mesh(1, 0);
     let subscriber = Client::connect(mesh, 0, "uid:0", "s").subscribe(mesh, "t");
-    Client::clean(mesh, 0).publish(mesh, "t", "first", 2);
-    subscriber.read(mesh);
-    mesh.close(subscriber.0);
-    Client::clean(mesh, 0).publish(mesh, "t", "second", 2);
-    let [before, after] = [(); 2].map(|()| {
-        let publish = Client::connect(mesh, 0, "uid:0", "s").packets(mesh).pop();
-        mesh.crash(0);
-        publish.map(|(_, body)| body)
-    });
+    let publisher = Client::clean(mesh, 0);
+    // The message waits for room among the 256 in flight, so it is sent in a round without any other sync.
+    (0..257).for_each(|_| publisher.publish(mesh, "t", "earlier", 1));
+    publisher.publish(mesh, "t", "once", 2);
+    [1, 2].into_iter().for_each(|id| mesh.send(subscriber.0, packet(0x40, &[&[0, id]])));
+    let (_, before) = subscriber.packets(mesh).pop().expect("the message was sent");
+    mesh.crash(0);
+    let (_, after) = Client::connect(mesh, 0, "uid:0", "s").packets(mesh).pop().expect("it is sent again");
+    assert!(before.ends_with(b"once"));
     assert_eq!(before, after);
 }
 
