@@ -85,7 +85,7 @@ impl Devices {
             "this hub has {DEVICES_MAX} devices: remove one with `hopmesh hub device remove`"
         );
         let rules = rules.complete(name, earlier.as_ref().map(|device| &device.rules))?;
-        // Some devices take no more than 32 characters.
+        // 24 characters, because some devices limit a password to 32.
         let random = BASE32_DNSSEC.encode(&sdk::random::<15>());
         let (password, shown) = match (password, earlier) {
             (Password::Unchanged, Some(earlier)) => (earlier.password, None),

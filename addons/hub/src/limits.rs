@@ -53,7 +53,7 @@ pub(crate) const REPORT_INTERVAL_MIN: Duration = Duration::from_secs(2);
 pub(crate) const REPORT_INTERVAL_MAX: Duration = Duration::from_secs(300);
 /// Time for which `hub status` shows a problem that has not occurred again. Sensors retry within a few minutes.
 pub(crate) const REPORT_LIFETIME: Duration = Duration::from_secs(600);
-/// Different problems, and different other events, that are told apart. Nobody reads a longer list.
+/// Entries in the list of problems, and in the list of events. Further ones share one entry.
 pub(crate) const REPORTS_MAX: usize = 32;
 
 /// Devices of one hub: as many as a large house has, and a quarter of the broker's sessions.
