@@ -4,7 +4,7 @@ use anyhow::Result;
 use api::{OpenWireRequest, Protocol, PublishRequest, Sharing, Wire, WireRole};
 use tonic::Code;
 use work_model::{Content, Port};
-use work_placement::SlotState;
+use work_placement::Exposure;
 use work_runtime::{Action, Redirect};
 
 use crate::agent::Agent;
@@ -38,11 +38,11 @@ pub(crate) async fn attached(agent: &Agent, pod: &str) -> Result<Wire> {
 pub(crate) async fn keep(agent: &Agent, pod: &Pod, succeeded: impl Fn()) -> Result<()> {
     let mut mirror = agent.mirror.subscribe();
     let mut store = agent.store.subscribe();
-    let mut state = pod.state.subscribe();
+    let mut state = pod.exposure.subscribe();
     let mut published = vec![];
     let mut epoch = 0;
     // The redirects of a pod that already runs are unknown.
-    let mut redirected = (*state.borrow() < SlotState::Starting).then(Vec::new);
+    let mut redirected = (*state.borrow() == Exposure::Hidden).then(Vec::new);
     loop {
         let is_missing =
             mirror.borrow().vwires.get(&vwire_id(&pod.name)).is_none_or(|vwire| vwire.interface.is_empty());
@@ -97,9 +97,9 @@ async fn connect(agent: &Agent, pod: &str) -> Result<()> {
 /// A started pod has its workload's name. While it is ready, it also has the names of the services that select it.
 fn names(agent: &Agent, pod: &Pod) -> (Vec<PublishRequest>, Vec<Redirect>) {
     let context = &pod.context;
-    let state = *pod.state.borrow();
+    let state = *pod.exposure.borrow();
     let workload = &pod.context.slot.workload;
-    if state < SlotState::Starting {
+    if state == Exposure::Hidden {
         return Default::default();
     }
     let instance = |name: &str, version: String, port: Option<Port>, health: Option<&str>| PublishRequest {
@@ -116,14 +116,14 @@ fn names(agent: &Agent, pod: &Pod) -> (Vec<PublishRequest>, Vec<Redirect>) {
         vec![instance(workload, context.slot.ordinal.to_string(), context.port, context.health.as_deref())];
     let mut redirects = vec![];
     for (key, version) in &agent.store.borrow().versions {
-        let Content::Service { selector, ports } = &version.manifest.content else { continue };
+        let Content::Service { selector, ports, .. } = &version.manifest.content else { continue };
         let is_selected = !selector.is_empty()
             && selector.iter().all(|(label, value)| context.labels.get(label) == Some(value));
         if is_selected && namespace(&key.name) == namespace(workload) {
             redirects.extend(
                 ports.iter().filter(|(port, target)| port.number != *target && Some(*port) != context.port),
             );
-            if state == SlotState::Ready && key.name != *workload {
+            if state == Exposure::Ready && key.name != *workload {
                 // A service may select replicas of several workloads that have the same ordinal.
                 let version = format!("{}-{:.8}", context.slot.ordinal, crate::store::digest(workload));
                 instances.push(instance(&key.name, version, ports.first().map(|(port, _)| *port), None));

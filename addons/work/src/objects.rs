@@ -297,7 +297,7 @@ impl Agent {
         let is_imported = || self.store.borrow().versions.iter().any(is_needed);
         match key.kind {
             Kind::Service | Kind::Namespace | Kind::Node => self.access.has_any(node, &[DEPLOY, HOST]),
-            Kind::Workload | Kind::ConfigMap | Kind::Secret => {
+            Kind::Workload | Kind::ConfigMap | Kind::Secret | Kind::Claim => {
                 hosts(key) || self.access.allows(node, DEPLOY, &key.name) || is_imported()
             }
         }

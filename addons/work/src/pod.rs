@@ -18,7 +18,7 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 use work_consensus::{Assignment, Guard};
 use work_model::{Content, Key, Labels, Manifest, PodStatus, Port};
-use work_placement::{Founder, Head, Slot, SlotState};
+use work_placement::{Exposure, Founder, Head, Slot, SlotState};
 use work_runtime::Action;
 
 use crate::agent::{Agent, update};
@@ -34,7 +34,7 @@ pub(crate) struct Pod {
     /// The context as stored in the runtime. It distinguishes this pod from an earlier pod with the same
     /// name.
     saved: String,
-    pub(crate) state: watch::Sender<SlotState>,
+    pub(crate) exposure: watch::Sender<Exposure>,
     is_started: Cell<bool>,
     is_stopping: watch::Sender<bool>,
     /// The restart count of its running processes, and the time from which they count as stable.
@@ -51,6 +51,21 @@ pub(crate) struct Context {
     /// The health check, if there is one.
     pub(crate) health: Option<String>,
     pub(crate) labels: Labels,
+    #[serde(default)]
+    pub(crate) port_names: BTreeMap<String, u16>,
+    /// Empty for a pod that the first version of the agent has started.
+    #[serde(default)]
+    pub(crate) hostname: String,
+    #[serde(default)]
+    pub(crate) subdomain: Option<String>,
+    #[serde(default)]
+    pub(crate) annotations: Labels,
+    /// The name of its guest, if that is not the name of the pod.
+    #[serde(default)]
+    pub(crate) guest: Option<String>,
+    /// Whether it is the replica of a job.
+    #[serde(default)]
+    pub(crate) ends: bool,
     head: Head,
     is_exclusive: bool,
     /// The topic filter and the command.
@@ -81,6 +96,13 @@ pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>) {
         port,
         health: (health != "none" && port.is_some_and(|port| !port.is_udp)).then(|| health.into()),
         labels: template.labels.clone(),
+        port_names: template.port_names.clone(),
+        hostname: (template.hostname.clone())
+            .unwrap_or_else(|| name(Key::split(&slot.workload).0, slot.ordinal)),
+        subdomain: template.subdomain.clone(),
+        annotations: template.annotations.clone(),
+        guest: None,
+        ends: program.workload.job().is_some(),
         head: program.head.clone(),
         is_exclusive: program.workload.is_exclusive,
         job: template.topic.clone().map(|topic| (topic, [&main.command[..], &main.arguments].concat())),
@@ -127,7 +149,12 @@ impl Pod {
             Some(status) if is_ready(status) => SlotState::Ready,
             Some(_) => SlotState::Starting,
         };
-        update(&self.state, state);
+        let exposure = match state {
+            SlotState::Ready => Exposure::Ready,
+            SlotState::Starting => Exposure::Started,
+            _ => Exposure::Hidden,
+        };
+        update(&self.exposure, exposure);
         let vwire = mirror.vwires.get(&guest::vwire_id(&self.name));
         Claim {
             slot: Slot { state, ..slot.clone() },
@@ -258,6 +285,7 @@ impl Pod {
             domain: vwire.domain,
             fence_ms: None,
             context: self.saved.clone(),
+            ..work_model::Pod::default()
         })
     }
 

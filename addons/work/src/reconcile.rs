@@ -203,6 +203,7 @@ fn machines(agent: &Agent) -> Vec<Machine> {
             labels: offer.labels,
         }),
         is_alive: machine.is_alive,
+        ..Machine::default()
     };
     let mut machines: Vec<_> = agent.network.borrow().view.machines.iter().map(describe).collect();
     machines.sort_by(|a, b| a.name.cmp(&b.name));
@@ -266,5 +267,7 @@ fn replica(view: &View, planner: &Planner, node: &str, claim: &Claim) -> Option<
         started_unix: claim.started_unix,
         restarts: claim.restarts,
         problem: problem.map(Into::into),
+        revision: slot.revision,
+        ..Replica::default()
     })
 }

@@ -28,7 +28,7 @@ pub(crate) fn check(key: &Key, content: &Content) -> Result<()> {
         }
         (Kind::ConfigMap | Kind::Secret, Content::Data(data)) => check_base64(data),
         (Kind::Node, Content::Node { labels, .. }) => check_labels(labels),
-        (Kind::Namespace, Content::Empty) => Ok(()),
+        (Kind::Namespace | Kind::Claim, Content::Empty) => Ok(()),
         (kind, _) => bail!("this is not the content of a {kind:?}"),
     }
 }

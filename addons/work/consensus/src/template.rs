@@ -42,7 +42,7 @@ pub fn members(name: &str, workload: &Workload) -> Option<(String, Workload)> {
         return None;
     }
     let volume = |path: &str, name: &str, is_persistent| {
-        (path.to_owned(), Volume { name: name.to_owned(), is_persistent })
+        (path.to_owned(), Volume { name: name.to_owned(), is_persistent, ..Volume::default() })
     };
     let container = Container {
         name: "etcd".to_owned(),

@@ -120,11 +120,12 @@ fn workload(id: &Id, object: &Value, warnings: &mut Warnings) -> Result<Workload
     let topic = setting(settings, TOPIC)?;
     Ok(Workload {
         replicas: object.at("spec.replicas").as_u64().and_then(|count| count.try_into().ok()).unwrap_or(1),
-        template: Template { containers, ports, health, labels, annotations, topic },
+        template: Template { containers, ports, health, labels, annotations, topic, ..Template::default() },
         selector: node_selector(template.at("spec.nodeSelector")),
         grace_s: setting(settings, GRACE)?.unwrap_or(GRACE_DEFAULT_S),
         is_exclusive,
         etcd_members: setting(settings, ETCD_MEMBERS)?.unwrap_or(if is_exclusive { 3 } else { 0 }),
+        ..Workload::default()
     })
 }
 
@@ -169,7 +170,7 @@ fn service(spec: &Value) -> Result<Content> {
     ensure!(!selector.is_empty(), "spec.selector needs the labels of the pods");
     let ports =
         spec["ports"].items().iter().map(|one| Ok((port(one, "port")?, port(one, "targetPort")?.number)));
-    Ok(Content::Service { selector, ports: ports.collect::<Result<_>>()? })
+    Ok(Content::Service { selector, ports: ports.collect::<Result<_>>()?, options: Default::default() })
 }
 
 fn data(encoded: &Value, plain: &Value) -> Result<Content> {
@@ -259,7 +260,8 @@ impl Pod<'_> {
         let Some(all) = self.import(volume, "", &format!("{path}/"))? else {
             let is_whole = part.is_empty() && mount["readOnly"] != true;
             ensure!(is_whole, refusal("can have subPath or readOnly only for a config map or secret"));
-            let volume = Volume { name: name.to_owned(), is_persistent: claim.is_some() };
+            let volume =
+                Volume { name: name.to_owned(), is_persistent: claim.is_some(), ..Volume::default() };
             container.volumes.insert(path.to_owned(), volume);
             return Ok(());
         };

@@ -23,7 +23,7 @@ pub(crate) fn object(key: &Key, Manifest { content, kubernetes }: &Manifest) -> 
         Kind::Service => Resource::Service,
         Kind::ConfigMap => Resource::ConfigMap,
         Kind::Secret => Resource::Secret,
-        Kind::Namespace => Resource::Namespace,
+        Kind::Namespace | Kind::Claim => Resource::Namespace,
         Kind::Node => Resource::Node,
     };
     let id = Id::from_key(resource, &key.name);
@@ -64,7 +64,7 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
             }
             object.set("spec", spec);
         }
-        Content::Service { selector, ports } => {
+        Content::Service { selector, ports, .. } => {
             let port = |(port, target): &(Port, u16)| {
                 let protocol = protocol(port);
                 json!({"port": port.number, "protocol": protocol, "targetPort": target})

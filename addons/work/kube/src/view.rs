@@ -100,6 +100,8 @@ pub(crate) fn reason(phase: Phase) -> &'static str {
         Phase::Failing => "CrashLoopBackOff",
         Phase::Stopping => "Terminating",
         Phase::Lost => "NodeLost",
+        Phase::Succeeded => "Completed",
+        Phase::Failed => "Error",
     }
 }
 
@@ -162,6 +164,8 @@ fn add_pod_status(pod: &mut Entry, replica: Replica) {
         Phase::Pending | Phase::Starting => "Pending",
         Phase::Ready | Phase::Failing | Phase::Stopping => "Running",
         Phase::Lost => "Unknown",
+        Phase::Succeeded => "Succeeded",
+        Phase::Failed => "Failed",
     };
     let state = if is_ready {
         json!({"running": {"startedAt": started}})

@@ -70,7 +70,7 @@ pub struct Object {
 pub struct Replica {
     /// The name of the workload.
     pub workload: String,
-    /// The slot, from 0.
+    /// The slot, from 0. During a rollout, there may be more slots than the workload has replicas.
     pub ordinal: u32,
     /// The name of its machine.
     pub node: Option<String>,
@@ -86,6 +86,22 @@ pub struct Replica {
     pub restarts: u32,
     /// Why the replica is not ready, as a sentence.
     pub problem: Option<String>,
+    /// The [`crate::Workload::revision`] that it runs.
+    pub revision: u64,
+    /// The digest of each container's image, as `sha256:…`, or an empty text if it has none. It may be shorter than the
+    /// list of containers.
+    pub digests: Vec<String>,
+    /// The exit code of a job's replica that has ended.
+    pub exit_code: Option<u8>,
+    /// The time at which a job's replica has ended, or 0.
+    pub finished_unix: u64,
+}
+
+/// The UID of a replica in the Kubernetes API. A replacement has the same name, so clients recognise it by its UID.
+pub fn pod_uid(workload_uid: u64, ordinal: u32, started_unix: u64) -> String {
+    let mut uid = format!("{workload_uid:016x}{:016x}", started_unix << 32 | (u64::from(ordinal) + 1));
+    [20, 16, 12, 8].into_iter().for_each(|index| uid.insert(index, '-'));
+    uid
 }
 
 /// The state of a [`Replica`].
@@ -105,6 +121,10 @@ pub enum Phase {
     Stopping,
     /// The replica's machine is silent, but still holds the slot.
     Lost,
+    /// The replica of a job has succeeded.
+    Succeeded,
+    /// The job has failed, and is not tried again.
+    Failed,
 }
 
 /// A machine with an agent.
@@ -120,6 +140,10 @@ pub struct Machine {
     pub offer: Option<Offer>,
     /// Whether the machine renews its lease.
     pub is_alive: bool,
+    /// Its processor as Kubernetes names it, such as `amd64`. It is empty if the machine is silent or has an older agent.
+    pub architecture: String,
+    /// The [`Object::uid`] of each [`crate::Kind::Claim`] whose volume is on this machine.
+    pub claims: Vec<u64>,
 }
 
 /// The share of a machine that its owner contributes.

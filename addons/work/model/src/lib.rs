@@ -7,14 +7,23 @@
 //! ```
 
 mod cluster;
+mod container;
 mod manifest;
 mod runtime;
+mod workload;
 
 pub use cluster::*;
+pub use container::*;
 pub use manifest::*;
 pub use runtime::*;
+pub use workload::*;
 
 /// Keys and values by which machines and workloads are selected.
 pub type Labels = std::collections::BTreeMap<String, String>;
 /// The ID of a node in base32, as the daemon's API prints it.
 pub type NodeId = String;
+
+/// A field that the first version lacks is left out while it has its default, so that revisions stay the same.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

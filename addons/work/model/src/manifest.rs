@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Labels;
+use crate::{Labels, Workload, is_default};
 
 /// The name of an object in the whole network.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -31,6 +31,8 @@ pub enum Kind {
     Namespace,
     /// [`Content::Node`], named after the node.
     Node,
+    /// [`Content::Empty`]: a volume that workloads share. It is created on the machine of the first replica that uses it.
+    Claim,
 }
 
 /// One version of an object. Its digest is the SHA-256 of its JSON.
@@ -47,6 +49,7 @@ pub struct Manifest {
 #[serde(rename_all = "lowercase")]
 pub enum Content {
     /// Replicas of a program.
+    #[serde(alias = "workload2")]
     Workload(Box<Workload>),
     /// Another name for the replicas of the same namespace that have all these labels.
     Service {
@@ -54,6 +57,9 @@ pub enum Content {
         selector: Labels,
         /// The ports of the service, each with the replica's port that it forwards to.
         ports: Vec<(Port, u16)>,
+        /// The settings that the first version of the agent ignores.
+        #[serde(default, skip_serializing_if = "is_default")]
+        options: ServiceOptions,
     },
     /// Values in base64, by key.
     Data(BTreeMap<String, String>),
@@ -70,90 +76,39 @@ pub enum Content {
     Empty,
 }
 
-/// A program, its number of replicas, and the rules for placing them.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Workload {
-    /// The number of slots.
-    pub replicas: u32,
-    /// Changing the template replaces the replicas, one at a time.
-    pub template: Template,
-    /// Labels that a machine must have. Every machine has the label `node`, whose value is its name.
-    pub selector: Labels,
-    /// Time for which a silent machine keeps its slots.
-    pub grace_s: u32,
-    /// Whether a slot must never run twice. This needs `etcd_members`.
-    pub is_exclusive: bool,
-    /// The size of the workload's own etcd: 0, 3 or 5.
-    pub etcd_members: u32,
-}
-
-/// The definition of one replica.
+/// How a service is reached. The default is a headless service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Template {
-    /// At least one container. All containers share the replica's network namespace.
-    pub containers: Vec<Container>,
-    /// The first port is published under the workload's name.
-    pub ports: Vec<Port>,
-    /// `none`, `tcp` or `http:PATH`, for the first port. Empty means `tcp` if that is a TCP port.
-    pub health: String,
-    /// The labels that the selectors of services match.
-    pub labels: Labels,
-    /// Annotations have no effect, except that changing them restarts the replicas.
-    pub annotations: Labels,
-    /// If set, the first container's command runs once for each message that matches this MQTT filter.
-    pub topic: Option<String>,
+pub struct ServiceOptions {
+    /// Whether replicas reach the service at one address that never changes.
+    pub has_cluster_address: bool,
+    /// Whether replicas also count while they are not ready.
+    pub includes_unready: bool,
+    /// Whether the connections of one client go to the same replica.
+    pub has_affinity: bool,
+    /// If set, the service is only an alias of this DNS name.
+    pub external_name: Option<String>,
+    /// Either empty, or one entry for each port of the service.
+    pub ports: Vec<PortOptions>,
 }
 
-/// One process of a replica, which is restarted when it ends.
+/// The details of one port of a service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Container {
-    /// One DNS label.
+pub struct PortOptions {
+    /// Its name in SRV records. It may be empty.
     pub name: String,
-    /// With an image, podman runs the replica. Otherwise systemd runs a program of the machine.
-    pub image: Option<String>,
-    /// The program and its first arguments; empty for the entry point of the image.
-    pub command: Vec<String>,
-    /// Further arguments.
-    pub arguments: Vec<String>,
-    /// The working directory.
-    pub directory: Option<String>,
-    /// Environment variables.
-    pub environment: BTreeMap<String, String>,
-    /// Read-only files by absolute path, in base64.
-    pub files: BTreeMap<String, String>,
-    /// The agent adds these to `environment` and `files` before a start.
-    pub imports: Vec<Import>,
-    /// Private directories, by absolute path as the process sees them. They never expose a directory of the machine.
-    pub volumes: BTreeMap<String, Volume>,
-    /// The memory reservation and limit. With 0, a small default is reserved and only the offer's limit
-    /// applies.
-    pub memory_bytes: u64,
-    /// The CPU reservation and limit, in thousandths of a core. 0 works as for `memory_bytes`.
-    pub millicpus: u32,
+    /// If set, the replica's port is the one with this name in [`crate::Template::port_names`].
+    pub target_name: Option<String>,
+    /// A port at which machines with an offer also accept connections for the service.
+    pub node_port: Option<u16>,
 }
 
-/// Values from a config map or secret.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Import {
-    /// The config map or secret.
-    pub from: Key,
-    /// The key to import. If absent, all keys are imported, each appended to `to`.
-    pub key: Option<String>,
-    /// An absolute path for a file, or else the name of a variable.
-    pub to: String,
-    /// Whether the replica may start if the value is missing.
-    pub is_optional: bool,
-}
-
-/// A directory of a replica.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Volume {
-    /// One DNS label. Containers that use the same name share the directory.
-    pub name: String,
-    /// Whether the volume outlives the replica. If so, the slot stays on that machine.
-    pub is_persistent: bool,
+impl Key {
+    /// The name without the namespace, and the namespace.
+    pub fn split(name: &str) -> (&str, &str) {
+        name.rsplit_once("--").unwrap_or((name, "default"))
+    }
 }
 
 /// A port at the mesh addresses of a replica.

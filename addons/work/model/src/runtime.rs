@@ -5,13 +5,14 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::Container;
+use crate::{Container, Resolver, Restart};
 
 /// Bytes in one [`Frame`].
 pub const FRAME_MAX: usize = u16::MAX as usize;
 
 /// The processes of a replica or an etcd member, in a network namespace of their own.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Pod {
     /// One DNS label, such as `web-0`. It also names the guest and the persistent volumes.
     pub name: String,
@@ -26,6 +27,22 @@ pub struct Pod {
     pub fence_ms: Option<u64>,
     /// Data that the runtime stores for the agent, which has no other record of its pods.
     pub context: String,
+    /// The host name. If it is empty, `name` is used.
+    pub hostname: String,
+    /// [`crate::Template::subdomain`].
+    pub subdomain: Option<String>,
+    /// The Kubernetes namespace.
+    pub namespace: String,
+    /// [`crate::Template::resolver`].
+    pub resolver: Resolver,
+    /// When a main container starts again.
+    pub restart: Restart,
+    /// [`crate::Template::stop_grace_s`].
+    pub stop_grace_s: Option<u32>,
+    /// A pod without a readiness probe becomes ready when this TCP port accepts a connection, or else after a few seconds.
+    pub awaited_port: Option<u16>,
+    /// The contents of [`crate::Template::pull_secrets`], as JSON.
+    pub logins: Vec<String>,
 }
 
 /// The status of a pod in a runtime.
@@ -35,8 +52,14 @@ pub struct PodStatus {
     pub name: String,
     /// [`Pod::context`].
     pub context: String,
-    /// Whether all of the pod's processes run.
+    /// Whether all of the pod's main containers and sidecars run.
     pub is_running: bool,
+    /// Why a running pod is not ready: a probe has not passed yet, or fails.
+    #[serde(default)]
+    pub unready: Option<String>,
+    /// Set once the pod has ended for good: 0, or the exit code of the first container that has failed.
+    #[serde(default)]
+    pub exit_code: Option<u8>,
     /// How often the pod's processes have ended.
     pub restarts: u32,
     /// Why a process does not run, as a sentence.
@@ -64,6 +87,13 @@ pub enum Attach {
         /// Whether the command gets a terminal.
         terminal: bool,
     },
+    /// The input and the further output of the container's main process, and then its exit code.
+    Main {
+        /// The container.
+        container: Option<String>,
+    },
+    /// A TCP connection to this port on the replica's loopback interface, as [`Frame::Input`] and [`Frame::Output`].
+    Port(u16),
 }
 
 /// A connection that carries [`Frame`]s.

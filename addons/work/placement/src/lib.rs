@@ -14,6 +14,7 @@
 mod claim;
 mod head;
 mod holder;
+mod life;
 pub mod limits;
 mod lock;
 mod planner;
@@ -22,6 +23,7 @@ mod why;
 
 pub use head::{Founder, Head, winner};
 pub use holder::Presence;
+pub use life::Exposure;
 pub use lock::Lock;
 pub use planner::{Plan, Planner};
 pub use view::{Machine, Offer, Resources, Slot, SlotState, Spec, View};

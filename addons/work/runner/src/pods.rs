@@ -80,6 +80,7 @@ impl Pods {
                 problem: health().find_map(|health| {
                     if let Health::Failed(why) = health { Some(why.clone()) } else { None }
                 }),
+                ..PodStatus::default()
             }
         };
         self.all.borrow().iter().filter(|(name, _)| name.network == network).map(status).collect()

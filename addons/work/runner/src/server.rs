@@ -56,6 +56,9 @@ async fn answer(pods: &Rc<Pods>, mut stream: UnixStream) -> Result<()> {
     match request {
         Request::Limit(offer) => reply(stream, offer::set(pods, &network, &offer).await).await,
         Request::Check(containers) => reply(stream, require_runnable(&containers)).await,
+        Request::Pull { image, .. } => {
+            reply(stream, crate::images::provide(&network, &image).await.map(|_| None::<String>)).await
+        }
         Request::List => reply(stream, Ok(pods.list(&network))).await,
         Request::Watch => watch(pods, &network, stream).await,
         Request::Volumes => {
@@ -124,7 +127,9 @@ async fn attach(pods: &Pods, name: &Name, request: Attach, mut stream: UnixStrea
 }
 
 fn find(pods: &Pods, name: &Name, request: &Attach) -> Result<Rc<Task>> {
-    let (Attach::Logs { container, .. } | Attach::Exec { container, .. }) = request;
+    let (Attach::Logs { container, .. } | Attach::Exec { container, .. }) = request else {
+        bail!("this request is not supported");
+    };
     let all = pods.all.borrow();
     let entry = all.get(name).filter(|entry| !entry.containers.is_empty());
     let mut containers = entry.with_context(|| format!("{} is not started", name.pod))?.containers.iter();
@@ -142,6 +147,7 @@ async fn relay(runtime: &impl Runtime, task: &Task, request: Attach, mut client:
     let code = match request {
         Attach::Logs { follow, tail, .. } => client.journal(&runtime.logs(task), follow, tail).await,
         Attach::Exec { command, terminal, .. } => runtime.exec(task, &command, terminal, &mut client).await,
+        Attach::Main { .. } | Attach::Port(_) => bail!("this request is not supported"),
     };
     client.finish(code).await
 }

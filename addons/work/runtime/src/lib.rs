@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::UnixStream;
-use work_model::{Attach, Container, Offer, Pod, PodStatus, Port, Stream};
+use work_model::{Attach, Container, Offer, Pod, PodStatus, Port, Pull, Stream};
 
 const SOCKET: &str = "/run/hopmesh-work-runner.socket";
 /// Time for a request. Pulling an image takes longest.
@@ -110,6 +110,16 @@ pub enum Request {
     Limit(Offer),
     /// Checks that this machine can run these containers. The error names the reason, such as a missing program.
     Check(Vec<Container>),
+    /// Puts an image into the machine's store. Returns the digest by which machines of any architecture can pull it, as
+    /// `sha256:…`, or `None` if the image is not from a registry.
+    Pull {
+        /// Its name with a tag, or with `@sha256:…`.
+        image: String,
+        /// When the registry is asked.
+        policy: Pull,
+        /// [`Pod::logins`].
+        logins: Vec<String>,
+    },
     /// Returns the [`PodStatus`] of each pod from its `Connect` until its `Stop`. The context is empty before `Start`.
     List,
     /// Like `List`, with another reply after each change.

@@ -116,6 +116,7 @@ impl Definition {
             grace_s: self.grace.or(file.grace).unwrap_or(GRACE_DEFAULT_S),
             is_exclusive,
             etcd_members: self.etcd.or(file.etcd).unwrap_or(etcd_default),
+            ..Workload::default()
         })
     }
 }
@@ -134,7 +135,7 @@ fn volumes(paths: Vec<String>) -> Result<BTreeMap<String, Volume>> {
     let mut volumes = BTreeMap::<String, Volume>::new();
     for path in paths {
         let name = path.to_lowercase().replace(|character: char| !character.is_ascii_alphanumeric(), "-");
-        let volume = Volume { name: name.trim_matches('-').into(), is_persistent: true };
+        let volume = Volume { name: name.trim_matches('-').into(), is_persistent: true, ..Volume::default() };
         if volume.name.is_empty() {
             bail!("{path:?} cannot be a volume: name a directory such as /srv/data");
         }

@@ -211,7 +211,7 @@ async fn edits_keep_the_settings_of_work_run() {
         let template = json!({"containers": [container], "ports": [{"number": 80, "is_udp": false}], "health": "none", "topic": "t"});
         let template = serde_json::from_value(template).unwrap();
         let selector = [("gpu".into(), "yes".into())].into();
-        let mut web = Workload { replicas: 1, template, selector, grace_s: 5, is_exclusive: true, etcd_members: 5 };
+        let mut web = Workload { replicas: 1, template, selector, grace_s: 5, is_exclusive: true, etcd_members: 5, ..Workload::default() };
         let manifest = Manifest { content: Content::Workload(web.clone().into()), kubernetes: None };
         cluster.put(&key(Kind::Workload, "web"), Some(manifest)).await.unwrap();
         cluster.ok(MERGE, &format!("{WEB}/scale"), json!({"spec": {"replicas": 3}})).await;

@@ -1,0 +1,257 @@
+//! A container: its program, data, rights and probes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Key, is_default};
+
+/// One process of a replica.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Container {
+    /// One DNS label.
+    pub name: String,
+    /// With an image, podman runs the replica. Otherwise systemd runs a program of the machine.
+    pub image: Option<String>,
+    /// The program and its first arguments; empty for the entry point of the image.
+    pub command: Vec<String>,
+    /// Further arguments.
+    pub arguments: Vec<String>,
+    /// The working directory.
+    pub directory: Option<String>,
+    /// Environment variables.
+    pub environment: BTreeMap<String, String>,
+    /// Read-only files by absolute path, in base64.
+    pub files: BTreeMap<String, String>,
+    /// The agent adds these to `environment` and `files` before a start.
+    pub imports: Vec<Import>,
+    /// Private directories, by absolute path as the process sees them. They never expose a directory of the machine.
+    pub volumes: BTreeMap<String, Volume>,
+    /// The memory limit. With 0, only the offer's limit applies.
+    pub memory_bytes: u64,
+    /// The CPU limit, in thousandths of a core. 0 works as for `memory_bytes`.
+    pub millicpus: u32,
+    /// The memory that placement reserves. The default is the limit, or else a small amount.
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory_request_bytes: Option<u64>,
+    /// The same for CPU time.
+    #[serde(skip_serializing_if = "is_default")]
+    pub millicpus_request: Option<u32>,
+    /// When the container runs. Containers that are not [`Role::Main`] start in the order of the list.
+    #[serde(skip_serializing_if = "is_default")]
+    pub role: Role,
+    /// When the image is pulled.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pull: Pull,
+    /// Facts about the replica, by the name of a variable or the absolute path of a file. The agent adds them to
+    /// `environment` and `files`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub facts: BTreeMap<String, Fact>,
+    /// Variables whose values contain `$(NAME)` or `$$`. The agent expands them in this order, after imports and facts.
+    #[serde(skip_serializing_if = "is_default")]
+    pub expansions: Vec<(String, String)>,
+    /// Whether the agent also expands `command` and `arguments`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub expands_command: bool,
+    /// Read-only directories that contain only their `files`, and so hide the content of the image.
+    #[serde(skip_serializing_if = "is_default")]
+    pub directories: BTreeSet<String>,
+    /// Permission bits for `files`, by the path of a file or of its directory. The longest match applies.
+    #[serde(skip_serializing_if = "is_default")]
+    pub modes: BTreeMap<String, u32>,
+    /// The user and the rights of the processes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub security: Security,
+    /// The other probes wait until this one has passed. If it fails, the container is restarted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub startup: Option<Probe>,
+    /// While this probe fails, the replica is not ready.
+    #[serde(skip_serializing_if = "is_default")]
+    pub readiness: Option<Probe>,
+    /// If this probe fails, the container is restarted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub liveness: Option<Probe>,
+    /// Runs after the start. If it fails, the container is restarted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub post_start: Option<Handler>,
+    /// Runs before SIGTERM, within the grace period.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pre_stop: Option<Handler>,
+    /// The standard input of the main process.
+    #[serde(skip_serializing_if = "is_default")]
+    pub input: Input,
+    /// Whether the main process has a terminal.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_terminal: bool,
+}
+
+/// Values from a config map or secret.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Import {
+    /// The config map or secret.
+    pub from: Key,
+    /// The key to import. If absent, all keys are imported, each appended to `to`.
+    pub key: Option<String>,
+    /// An absolute path for a file, or else the name of a variable.
+    pub to: String,
+    /// Whether the replica may start if the value is missing.
+    pub is_optional: bool,
+}
+
+/// A directory of a replica.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Volume {
+    /// One DNS label. Containers that use the same name share the directory.
+    pub name: String,
+    /// Whether the volume outlives the replica. If so, the slot stays on that machine.
+    pub is_persistent: bool,
+    /// In a manifest, the name of a [`crate::Kind::Claim`] whose directory is used. `name` and `is_persistent` are then
+    /// ignored. For the runtime, the agent replaces it with the DNS label under which that directory is stored.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub claim: Option<String>,
+    /// A relative path in the volume. Only that directory is mounted.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sub_path: Option<String>,
+    /// Whether the container cannot change the volume.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_read_only: bool,
+    /// Whether a volume that is not persistent is kept in memory.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_memory: bool,
+}
+
+/// When a container runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Role {
+    /// After all others have succeeded or started.
+    #[default]
+    Main,
+    /// It must succeed before the next one starts.
+    Init,
+    /// It must have started before the next one starts, and runs until the main containers have ended.
+    Sidecar,
+}
+
+/// When an image is pulled. A tag is resolved once for each rollout.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Pull {
+    /// The image must be in the machine's store.
+    Never,
+    /// Only if the machine's store lacks it.
+    Missing,
+    /// The registry is asked. If that fails, the image in the machine's store is used.
+    #[default]
+    Newer,
+    /// The registry must answer.
+    Always,
+}
+
+/// A value that is known only when a replica starts (Kubernetes' downward API).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Fact {
+    /// `NAME-ORDINAL`, without the namespace.
+    PodName,
+    /// The result of [`crate::pod_uid`].
+    PodUid,
+    /// The number of the slot.
+    Ordinal,
+    /// The replica's IPv4 address.
+    PodAddress,
+    /// All its addresses, separated by commas.
+    PodAddresses,
+    /// The name of the machine.
+    NodeName,
+    /// The machine's IPv4 address on the mesh.
+    NodeAddress,
+    /// The machine's offered memory in units of this many bytes, rounded up.
+    OfferedMemory(u64),
+    /// The machine's offered CPU time in units of this many thousandths of a core, rounded up.
+    OfferedCpu(u32),
+}
+
+/// The user and the rights of a container. IDs are those inside its user namespace.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Security {
+    /// The user ID. The default is the image's.
+    pub user: Option<u32>,
+    /// The group ID. The default is the image's.
+    pub group: Option<u32>,
+    /// Supplementary groups.
+    pub groups: Vec<u32>,
+    /// A supplementary group that also owns the volumes and files.
+    pub volume_group: Option<u32>,
+    /// Whether the container fails instead of running as root.
+    pub refuses_root: bool,
+    /// Whether the container cannot change its copy of the image.
+    pub is_read_only: bool,
+    /// Capabilities without `CAP_`, or `ALL`, that the container loses.
+    pub dropped: BTreeSet<String>,
+    /// Capabilities that it keeps although they are dropped. The runtime refuses those that no container may have.
+    pub added: BTreeSet<String>,
+}
+
+/// A periodic check of a container, as in Kubernetes.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Probe {
+    /// The check.
+    pub handler: Handler,
+    /// Time from the container's start to the first check.
+    pub delay_s: u32,
+    /// Time between two checks.
+    pub period_s: u32,
+    /// A check fails after this time.
+    pub timeout_s: u32,
+    /// The probe passes after this many successes in a row.
+    pub successes: u32,
+    /// The probe fails after this many failures in a row.
+    pub failures: u32,
+}
+
+/// The action of a probe or hook. Ports are those of the replica.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Handler {
+    /// A command in the container, which must exit with 0.
+    Exec(Vec<String>),
+    /// A TCP port, which must accept a connection.
+    Tcp(u16),
+    /// A GET request, which must get a status from 200 to 399.
+    Http {
+        /// The TCP port.
+        port: u16,
+        /// The path and the query, starting with `/`.
+        path: String,
+        /// Further headers.
+        headers: Vec<(String, String)>,
+        /// Whether to use TLS. The certificate is not verified.
+        is_tls: bool,
+    },
+    /// A call of `grpc.health.v1.Health/Check`, which must answer `SERVING`.
+    Grpc {
+        /// The TCP port.
+        port: u16,
+        /// The name of the service, which may be empty.
+        service: String,
+    },
+    /// A pause of this many seconds.
+    Sleep(u32),
+}
+
+/// The standard input of a container's main process.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Input {
+    /// It is empty.
+    #[default]
+    Closed,
+    /// It stays open for [`crate::Attach::Main`].
+    Open,
+    /// It closes when the first client's input ends.
+    Once,
+}
