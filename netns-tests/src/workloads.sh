@@ -7,9 +7,11 @@ chmod +x /usr/sbin/policy-rc.d
 mkdir -p /etc/postgresql-common/createcluster.d
 echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.d/none.conf
 apt-get install --yes --no-install-recommends --option Dpkg::Options::=--force-unsafe-io \
-    busybox-static crun etcd-client etcd-server libnss-systemd patroni podman postgresql python3 python3-etcd
+    busybox-static crun docker-registry etcd-client etcd-server libnss-systemd patroni podman postgresql python3 \
+    python3-etcd redis-server
 apt-get clean
 rm /usr/sbin/policy-rc.d
 rm -f /etc/systemd/system/*.wants/etcd* /etc/systemd/system/*.wants/patroni* /etc/systemd/system/*.wants/postgresql* \
+    /etc/systemd/system/*.wants/docker-registry* /etc/systemd/system/*.wants/redis* \
     /etc/systemd/system/*.wants/podman*.service /etc/systemd/system/timers.target.wants/*
 : > /etc/machine-id
