@@ -66,6 +66,17 @@ pub struct PodStatus {
     pub problem: Option<String>,
 }
 
+/// The persistent volumes of a pod, or the directory of a claim.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeUse {
+    /// [`Pod::name`], or the label in [`crate::Volume::claim`].
+    pub name: String,
+    /// The size on disk.
+    pub bytes: u64,
+    /// Whether a started pod uses it, so that it cannot be deleted.
+    pub is_used: bool,
+}
+
 /// A request for a [`Stream`] to a container. The default is the first container.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Attach {

@@ -1,173 +1,209 @@
-//! Finds and pulls images. podman connects as root from the machine's own network, so a deployer must not be
-//! able to direct it to a local address or to read the response.
+//! Finds, pulls and deletes images.
+//!
+//! Each image that was pulled for a network has a [`Record`], and counts towards the offer. All other images in the
+//! store belong to the machine's owner, and are never deleted.
 
-use std::fs::{self, File};
-use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
+use std::cell::Cell;
+use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use data_encoding::BASE64;
+use sdk::durable;
 use serde_json::Value::{self, Null};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep};
+use work_model::Pull;
+use work_runtime::check;
 
-use crate::limits::{FREE_SPACE_INTERVAL, PULL_TIMEOUT};
+use crate::libpod::{self, call};
+use crate::limits::{FREE_SPACE_INTERVAL, MANIFEST_TIMEOUT, PREFETCH_KEPT, PULL_TIMEOUT, REPOSITORIES_MAX};
 use crate::name::{PRIVATE, entries};
 use crate::offer::{self, FreeSpace};
-use crate::podman::{call, call_slow};
+use crate::{podman, registry};
 
-/// The registry of short image names, as in Kubernetes.
-const DOCKER_HUB: &str = "docker.io";
-
-/// Returns the ID of an image. A missing image is pulled, and then counts towards the offer for `network`.
-pub(crate) async fn provide(network: &str, image: &str) -> Result<String> {
-    let host = image.split_once('/').map(|(host, _)| host);
-    let host = host.filter(|host| {
-        *host == "localhost" || host.contains(['.', ':']) || host.contains(char::is_uppercase)
-    });
-    let reference = if host.is_some() { image.to_owned() } else { format!("{DOCKER_HUB}/{image}") };
-    if let Some((id, _)) = inspect(&reference).await? {
-        return Ok(id);
-    }
-    let registries = call("GET", "info", Null).await?.unwrap_or_default()["registries"].take();
-    let is_listed = is_listed(&reference, &registries);
-    if let Some(host) = host.filter(|host| !is_listed && *host != DOCKER_HUB) {
-        ensure!(
-            is_public(host).await?,
-            "{host} has no public address: the machine's owner can list it in /etc/containers/registries.conf"
-        );
-    }
-    let id = pull(network, &reference, is_listed).await?;
-    let (id, bytes) = inspect(&id).await?.context("podman no longer has the image")?;
-    fs::create_dir_all(pulled(network))?;
-    fs::write(pulled(network).join(&id), bytes.to_string())?;
-    Ok(id)
+/// An image in the machine's store.
+pub(crate) struct Image {
+    pub(crate) id: String,
+    /// The digest under which its registry has it, if that is known.
+    pub(crate) digest: Option<String>,
 }
 
-/// The ID and the size in bytes of an image in the machine's store.
-async fn inspect(reference: &str) -> Result<Option<(String, u64)>> {
-    let reply = call("GET", &format!("images/{reference}/json"), Null).await?.unwrap_or_default();
-    Ok(reply["Id"].as_str().map(str::to_owned).zip(reply["Size"].as_u64()))
+/// A file that is named after an image's ID. Its time is that of the last request for the image.
+struct Record {
+    bytes: u64,
+    /// `REPOSITORY@DIGEST` for each repository that the image came from, the latest first.
+    sources: Vec<String>,
 }
 
-async fn pull(network: &str, reference: &str, is_listed: bool) -> Result<String> {
+/// Puts an image into the store.
+pub(crate) async fn provide(network: &str, image: &str, policy: Pull, logins: &[String]) -> Result<Image> {
+    check::image(image)?;
+    podman::require_installed()?;
+    let reference = registry::qualify(image);
+    let provided = match (policy, find(network, &reference).await?) {
+        (Pull::Never, None) => Err(anyhow!("the machine does not have it, and its pull policy is Never")),
+        (Pull::Never | Pull::Missing, Some(stored)) => Ok(stored),
+        (Pull::Newer, Some(stored)) if reference.contains('@') => Ok(stored),
+        (Pull::Newer, Some(stored)) => Ok(pull(network, &reference, logins).await.unwrap_or(stored)),
+        (Pull::Always, _) | (_, None) => pull(network, &reference, logins).await,
+    };
+    provided.with_context(|| format!("cannot pull {image}"))
+}
+
+async fn find(network: &str, reference: &str) -> Result<Option<Image>> {
+    let reply = inspect(reference).await?;
+    let Some(id) = reply["Id"].as_str() else { return Ok(None) };
+    let mut digest = reference.split_once('@').map(|(_, digest)| digest.to_owned());
+    if let Some(record) = Record::read(network, id) {
+        let prefix = format!("{}@", registry::repository(reference));
+        digest = digest.or_else(|| {
+            record.sources.iter().find_map(|source| source.strip_prefix(&prefix)).map(Into::into)
+        });
+        let _only_the_order_of_deletion = record.write(network, id);
+    }
+    Ok(Some(Image { id: id.into(), digest }))
+}
+
+/// podman's description of an image, or null.
+pub(crate) async fn inspect(reference: &str) -> Result<Value> {
+    Ok(call("GET", &format!("images/{reference}/json"), Null).await?.unwrap_or_default())
+}
+
+async fn pull(network: &str, reference: &str, logins: &[String]) -> Result<Image> {
+    let info = call("GET", "info", Null).await?.unwrap_or_default();
+    let is_listed = registry::is_listed(reference, &info["registries"]);
+    if !is_listed {
+        registry::require_public(reference).await?;
+    }
+    let before = list().await?;
+    let began = SystemTime::now();
+    let has_answered = Cell::new(false);
+    let pulled = tokio::select! {
+        pulled = download(reference, logins, &has_answered) => pulled,
+        Err(error) = watch(network, &has_answered) => return Err(error),
+    };
+    let id = pulled.map_err(|error| {
+        tracing::warn!("cannot pull {reference}: {error:#}");
+        if is_listed { error } else { anyhow!(registry::reason(&error.to_string())) }
+    })?;
+
+    let image = inspect(&id).await?;
+    let digest = reference.split_once('@').map(|(_, digest)| digest.to_owned());
+    let digest = digest.or_else(|| received_digest(&info["store"], &id, began));
+    let digest =
+        digest.or_else(|| image["Digest"].as_str().map(Into::into)).context("podman no longer has it")?;
+    let is_new = before.iter().all(|image| image["Id"] != id);
+    let new = is_new.then(|| Record { bytes: image["Size"].as_u64().unwrap_or(0), sources: vec![] });
+    if let Some(mut record) = Record::read(network, &id).or(new) {
+        let prefix = format!("{}@", registry::repository(reference));
+        record.sources.retain(|source| !source.starts_with(&prefix));
+        record.sources.insert(0, prefix + &digest);
+        record.sources.truncate(REPOSITORIES_MAX);
+        record.write(network, &id)?;
+    }
+    Ok(Image { id, digest: Some(digest) })
+}
+
+/// Tries each login for the registry, or else root's. Returns the image's ID.
+async fn download(reference: &str, logins: &[String], has_answered: &Cell<bool>) -> Result<String> {
+    let mut logins = registry::logins(registry::repository(reference), logins).into_iter();
+    loop {
+        match libpod::pull(reference, logins.next().as_deref(), || has_answered.set(true)).await {
+            Err(_) if logins.len() > 0 => {}
+            reply => return Ok(reply?.unwrap_or_default()["id"].as_str().context("name unknown")?.into()),
+        }
+    }
+}
+
+/// Makes room during a pull, and fails if that takes too much time or space.
+async fn watch(network: &str, has_answered: &Cell<bool>) -> Result<()> {
     let room = offer::require_room(network)?;
     let free = FreeSpace::now();
-    let overflow = async {
-        while free.consumed() <= room {
-            sleep(FREE_SPACE_INTERVAL).await;
-        }
+    let began = Instant::now();
+    while began.elapsed() < PULL_TIMEOUT {
+        ensure!(has_answered.get() || began.elapsed() < MANIFEST_TIMEOUT, "its registry does not answer");
+        ensure!(
+            free.consumed() <= room || remove_oldest(network, PREFETCH_KEPT).await,
+            "it does not fit into the offer: raise `work offer --disk`"
+        );
+        sleep(FREE_SPACE_INTERVAL).await;
+    }
+    bail!("it takes more than {} minutes: pull it with podman on that machine", PULL_TIMEOUT.as_secs() / 60)
+}
+
+/// The digest of the index that podman has stored for an image since `began`, or else that of the manifest. podman's
+/// API only lists all digests that the image has ever had, in any registry and without their types.
+fn received_digest(store: &Value, id: &str, began: SystemTime) -> Option<String> {
+    let root = store["graphRoot"].as_str()?;
+    let directory = PathBuf::from(format!("{root}/{}-images/{id}", store["graphDriverName"].as_str()?));
+    let manifest = |file: String| {
+        let key = String::from_utf8(BASE64.decode(file.strip_prefix('=')?.as_bytes()).ok()?).ok()?;
+        let digest = key.strip_prefix("manifest-")?.to_owned();
+        let path = directory.join(file);
+        let written = path.metadata().ok()?.modified().ok().filter(|written| *written >= began)?;
+        let content: Value = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
+        Some((content["manifests"].is_array(), written, digest))
     };
-    // Naming the transport rules out the transports that read local files.
-    let path = format!("images/pull?quiet=true&policy=missing&reference=docker://{reference}");
-    let reply = tokio::select! {
-        reply = timeout(PULL_TIMEOUT, call_slow("POST", &path, Null)) => reply?,
-        () = overflow => bail!("it does not fit into the offer: raise `work offer --disk`"),
-    };
-    let id = reply.and_then(|reply| {
-        Ok(reply.unwrap_or_default()["id"].as_str().context("it does not exist")?.to_owned())
-    });
-    id.map_err(|error| {
-        if is_listed {
-            return error;
-        }
-        // A registry can redirect podman to a local address, and the error would quote the answer.
-        tracing::warn!("cannot pull {reference}: {error:#}");
-        anyhow!("check its name, or see `journalctl --unit hopmesh-work-runner` on that machine")
-    })
-}
-
-/// Whether `registries.conf` names the registry of an image. `registries` is podman's summary of that file: an entry for
-/// each prefix, and the list `search`.
-fn is_listed(reference: &str, registries: &Value) -> bool {
-    let host = reference.split('/').next().unwrap_or_default();
-    let matches = |prefix: &str| match prefix.strip_prefix('*') {
-        Some(domain) => host.ends_with(domain),
-        None => reference.strip_prefix(prefix).is_some_and(|rest| {
-            rest.is_empty() || rest.starts_with('/') || (prefix.contains('/') && rest.starts_with([':', '@']))
-        }),
-    };
-    let prefixes = registries.as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
-    let search = registries["search"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    prefixes.filter(|key| *key != "search").chain(search).any(matches)
-}
-
-/// Whether `HOST[:PORT]` resolves, and all its addresses are public and belong to other machines.
-async fn is_public(host: &str) -> Result<bool> {
-    let name = host.split(':').next().unwrap_or_default().to_owned();
-    let resolve = move || {
-        let addresses: Vec<_> =
-            (name.as_str(), 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect();
-        Ok(!addresses.is_empty() && addresses.into_iter().all(|ip| is_global(ip) && !is_own(ip)))
-    };
-    // The runner has no network of its own.
-    let machine = File::open("/proc/1/ns/net")?;
-    tokio::task::spawn_blocking(move || nsm_helper::inside(&machine, resolve)).await?
-}
-
-/// Whether an address is on the internet, directly or through the well-known prefix of NAT64 (RFC 6052).
-fn is_global(address: IpAddr) -> bool {
-    let is_nat64 = matches!(address, IpAddr::V6(v6) if matches!(v6.segments(), [0x64, 0xff9b, 0, ..]));
-    is_nat64 || sdk::is_internet(address.to_canonical())
-}
-
-/// An address is local if the kernel also selects it as the source address. No packet is sent.
-fn is_own(address: IpAddr) -> bool {
-    let any = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-    let source =
-        UdpSocket::bind(any).and_then(|socket| socket.connect((address, 443)).and(socket.local_addr()));
-    source.is_ok_and(|source| source.ip().to_canonical() == address.to_canonical())
-}
-
-/// The directory with one file for each image that was pulled for a network. A file is named after the
-/// image's ID and contains its size.
-fn pulled(network: &str) -> PathBuf {
-    Path::new(PRIVATE).join(format!("hopmesh-work-runner/{network}/images"))
+    entries(&directory).into_iter().filter_map(manifest).max().map(|(.., digest)| digest)
 }
 
 /// The size of the images that were pulled for a network.
 pub(crate) fn bytes(network: &str) -> u64 {
-    let size = |id: &String| fs::read_to_string(pulled(network).join(id)).ok()?.parse::<u64>().ok();
-    entries(pulled(network)).iter().filter_map(size).sum()
+    entries(records(network))
+        .iter()
+        .filter_map(|id| Record::read(network, id))
+        .map(|record| record.bytes)
+        .sum()
 }
 
-/// Deletes the pulled images that no container uses. podman refuses to delete the others.
-pub(crate) async fn remove_unused(network: &str) {
-    for id in entries(pulled(network)) {
+/// Deletes the pulled image that no container uses and that was requested longest ago, at least `age_min`. Returns
+/// whether there was one.
+pub(crate) async fn remove_oldest(network: &str, age_min: Duration) -> bool {
+    let age = |id: &String| {
+        Some(records(network).join(id).metadata().ok()?.modified().ok()?.elapsed().unwrap_or_default())
+    };
+    let mut ids = entries(records(network));
+    ids.retain(|id| age(id) >= Some(age_min));
+    if ids.is_empty() {
+        return false;
+    }
+    ids.sort_by_cached_key(age);
+    let Ok(images) = list().await else { return false };
+    for id in ids.iter().rev() {
+        let image = images.iter().find(|image| image["Id"] == *id).unwrap_or(&Null);
+        if image["Containers"].as_u64() > Some(0) {
+            continue;
+        }
+        // podman deletes an image with several names only by force, which would also delete a new container.
+        for name in image["Names"].as_array().into_iter().flatten().skip(1).filter_map(Value::as_str) {
+            let _fails_again_below = call("DELETE", &format!("images/{name}"), Null).await;
+        }
         if call("DELETE", &format!("images/{id}"), Null).await.is_ok() {
-            let _next_time = fs::remove_file(pulled(network).join(id));
+            return fs::remove_file(records(network).join(id)).is_ok();
         }
+    }
+    false
+}
+
+async fn list() -> Result<Vec<Value>> {
+    Ok(serde_json::from_value(call("GET", "images/json", Null).await?.unwrap_or_default())?)
+}
+
+impl Record {
+    fn read(network: &str, id: &str) -> Option<Self> {
+        let text = fs::read_to_string(records(network).join(id)).ok()?;
+        let mut lines = text.lines();
+        Some(Self { bytes: lines.next()?.parse().ok()?, sources: lines.map(Into::into).collect() })
+    }
+
+    fn write(&self, network: &str, id: &str) -> Result<()> {
+        fs::create_dir_all(records(network))?;
+        let text = format!("{}\n{}", self.bytes, self.sources.join("\n"));
+        Ok(durable::write(&records(network).join(id), text.as_bytes(), durable::PUBLIC)?)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn listing_a_registry_allows_no_other_port_or_path() {
-        let registries =
-            serde_json::json!({"nas:5000/team": {}, "localhost": {}, "*.lan": {}, "search": ["10.0.0.1"]});
-        for listed in ["nas:5000/team/x", "nas:5000/team:1", "localhost/x", "a.lan/x", "10.0.0.1/x"] {
-            assert!(is_listed(listed, &registries), "{listed}");
-        }
-        for other in ["nas:5000/teams", "localhost:22/x", "a.lan:22/x", "a/b.lan", "10.0.0.11/x", "search/x"]
-        {
-            assert!(!is_listed(other, &registries), "{other}");
-        }
-    }
-
-    #[test]
-    fn local_addresses_are_not_global() {
-        let local = [
-            "0.0.0.0",
-            "127.1.2.3",
-            "10.1.1.1",
-            "100.64.0.1",
-            "169.254.169.254",
-            "::1",
-            "::ffff:127.0.0.1",
-            "fd00::1",
-        ];
-        assert!(local.iter().all(|text| !is_global(text.parse().unwrap())));
-        assert!(["1.1.1.1", "2606:4700::1"].iter().all(|text| is_global(text.parse().unwrap())));
-    }
+fn records(network: &str) -> PathBuf {
+    Path::new(PRIVATE).join(format!("hopmesh-work-runner/{network}/images"))
 }

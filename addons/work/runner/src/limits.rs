@@ -18,6 +18,11 @@ pub(crate) const CALLS_MAX: usize = 32;
 /// Bytes of a reply of podman. The progress of a pull is the longest.
 pub(crate) const REPLY_MAX: usize = 4 << 20;
 
+/// Logins that are tried for one pull.
+pub(crate) const LOGINS_MAX: usize = 4;
+/// Repositories whose digests are remembered for one image.
+pub(crate) const REPOSITORIES_MAX: usize = 16;
+
 /// The files of all pods may use at most 1/N of the offered memory.
 pub(crate) const FILES_SHARE: u64 = 4;
 /// The files of pods leave this much of `/run` free. systemd cannot reload with less than 16 MiB.
@@ -51,6 +56,10 @@ pub(crate) const STOP_S: u64 = 10;
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time to pull an image over a home's connection.
 pub(crate) const PULL_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time for a registry to send a manifest. podman itself waits for minutes, during which a stored image could run.
+pub(crate) const MANIFEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// A pull does not displace an image that was requested this recently, because its pod is about to start.
+pub(crate) const PREFETCH_KEPT: Duration = PULL_TIMEOUT;
 /// Interval for checking a start or stop in progress. A subscription would deliver the changes of all units of the machine.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 /// Pause before the first restart. It doubles each time.

@@ -10,12 +10,14 @@
 mod fence;
 mod images;
 mod launch;
+mod libpod;
 mod limits;
 mod name;
 mod network;
 mod offer;
 mod podman;
 mod pods;
+mod registry;
 mod sandbox;
 mod server;
 mod stream;

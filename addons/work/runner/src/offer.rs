@@ -11,6 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::rc::Rc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use rustix::fs::{statfs, statvfs};
@@ -18,14 +19,14 @@ use rustix::process::{Resource, getrlimit};
 use sdk::durable;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
-use work_model::{Container, Offer};
+use work_model::{Container, Offer, VolumeUse};
 
 use crate::limits::{
     BYTES_PER_OPEN_FILE, DISK_RESERVE_BYTES, FILES_SHARE, FREE_SPACE_INTERVAL, INODE_BYTES, MEASURE_INTERVAL,
     MEASURE_INTERVAL_FULL, OPEN_FILES_MIN, RUN_RESERVE_BYTES, WEIGHT,
 };
 use crate::name::{self, Name, PODS, PRIVATE, SLICE, entries};
-use crate::pods::{Pods, tasks};
+use crate::pods::{Pods, tasks, users};
 use crate::systemd::{self, Bus};
 use crate::{images, podman};
 
@@ -160,9 +161,9 @@ impl PreviousUsage {
             0 => without_reserve(of_pods + images::bytes(network) + free_bytes("/var/lib")),
             bytes => bytes,
         };
-        if of_pods + images::bytes(network) > limit_bytes {
-            images::remove_unused(network).await;
-        }
+        while of_pods + images::bytes(network) > limit_bytes
+            && images::remove_oldest(network, Duration::ZERO).await
+        {}
         write(network, DISK, &Disk { used_bytes: of_pods + images::bytes(network), limit_bytes })?;
         let Err(reason) = require_room(network) else { return Ok(()) };
         let running = self.usage.iter().filter(|(name, _)| pods.is_running(name));
@@ -175,6 +176,15 @@ impl PreviousUsage {
     }
 }
 
+/// Measures the persistent volumes of a network.
+pub(crate) async fn volume_use(network: &str) -> Result<Vec<VolumeUse>> {
+    let directories = volumes(network, true);
+    let usage = tokio::task::spawn_blocking(move || measure(&directories)).await??;
+    let describe =
+        |(name, bytes): (Name, u64)| VolumeUse { is_used: !users(&name).is_empty(), name: name.pod, bytes };
+    Ok(usage.into_iter().map(describe).collect())
+}
+
 /// The part of the available disk space that an offer without a size gives to replicas.
 fn without_reserve(bytes: u64) -> u64 {
     bytes - DISK_RESERVE_BYTES.min(bytes / 10)
@@ -182,12 +192,8 @@ fn without_reserve(bytes: u64) -> u64 {
 
 /// Everything that the pods of a network can write to, and the volumes that earlier pods have left.
 fn directories(network: &str) -> BTreeMap<PathBuf, Name> {
-    let mut directories = BTreeMap::new();
-    for is_persistent in [true, false] {
-        let parent = Path::new(PRIVATE).join(name::volumes(network, is_persistent));
-        let names = entries(&parent).into_iter().filter_map(|pod| Name::new(network, &pod).ok());
-        directories.extend(names.map(|name| (parent.join(&name.pod), name)));
-    }
+    let mut directories = volumes(network, true);
+    directories.extend(volumes(network, false));
     for task in name::pods(network).iter().flat_map(tasks) {
         let paths = match task.container.image {
             Some(_) => podman::directories(&task),
@@ -196,6 +202,12 @@ fn directories(network: &str) -> BTreeMap<PathBuf, Name> {
         directories.extend(paths.into_iter().map(|path| (path, task.name.clone())));
     }
     directories
+}
+
+fn volumes(network: &str, is_persistent: bool) -> BTreeMap<PathBuf, Name> {
+    let parent = Path::new(PRIVATE).join(name::volumes(network, is_persistent));
+    let names = entries(&parent).into_iter().filter_map(|pod| Name::new(network, &pod).ok());
+    names.map(|name| (parent.join(&name.pod), name)).collect()
 }
 
 fn read<T: serde::de::DeserializeOwned>(network: &str, file: &str) -> Option<T> {

@@ -5,28 +5,19 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Permissions};
-use std::io::Cursor;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
-use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper::header::{CONNECTION, HOST, UPGRADE};
-use hyper::http::request::Builder;
-use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
+use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Resource, Signal, getpgid, getrlimit, kill_process_group};
 use serde_json::Value::{self, Null};
 use serde_json::json;
-use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
-use tokio::net::UnixStream;
-use tokio::net::unix::OwnedWriteHalf;
+use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
 use work_model::Frame;
 
-use crate::limits::{CALL_TIMEOUT, EXIT_CODE_S, OOM_SCORE, PROGRESS_INTERVAL, REPLY_MAX, STOP_S, TASKS_MAX};
+use crate::libpod::{attach, call, connect};
+use crate::limits::{CALL_TIMEOUT, EXIT_CODE_S, OOM_SCORE, PROGRESS_INTERVAL, STOP_S, TASKS_MAX};
 use crate::name::{PODS, PRIVATE};
 use crate::stream::Client;
 use crate::supervisor::{Runtime, State, Task, wait};
@@ -35,8 +26,6 @@ use crate::{images, network, offer};
 /// The host UID of root in a container. It lies above the range of systemd-nspawn (systemd.io/UIDS-GIDS).
 const ROOT: u32 = 0x7000_0000;
 const GONE: &str = "podman no longer has the container or its image";
-const SOCKET: &str = "/run/hopmesh-work-podman.socket";
-const SILENT: &str = "podman does not answer; see `journalctl --unit hopmesh-work-podman`";
 
 pub(crate) struct Podman;
 
@@ -48,8 +37,9 @@ impl Runtime for Podman {
         if Path::new(&pin).exists() {
             return Ok(());
         }
-        let id = images::provide(&task.name.network, image).await;
-        Ok(fs::write(pin, id.with_context(|| format!("cannot pull {image}"))?)?)
+        // The agent has already asked the registry, if the policy requires that.
+        let policy = task.container.pull.min(work_model::Pull::Missing);
+        Ok(fs::write(pin, images::provide(&task.name.network, image, policy, &[]).await?.id)?)
     }
 
     async fn start(&self, task: &Task) -> Result<()> {
@@ -221,104 +211,4 @@ fn specification(task: &Task) -> Result<Value> {
         "stop_timeout": STOP_S,
         "log_configuration": {"driver": "journald", "options": {"tag": task.tag()}},
     }))
-}
-
-/// The reply, or `None` if the object does not exist. Each request has its own connection, so that dropping it
-/// cancels it.
-pub(crate) async fn call(method: &str, path: &str, body: Value) -> Result<Option<Value>> {
-    timeout(CALL_TIMEOUT, call_slow(method, path, body)).await.context(SILENT)?
-}
-
-/// Like [`call`], but without a deadline. If the reply has several values, returns the last.
-pub(crate) async fn call_slow(method: &str, path: &str, body: Value) -> Result<Option<Value>> {
-    read_reply(send(connect().await?, request(method, path), body).await?).await
-}
-
-async fn connect() -> Result<UnixStream> {
-    UnixStream::connect(SOCKET).await.context(SILENT)
-}
-
-fn request(method: &str, path: &str) -> Builder {
-    Request::builder().method(method).uri(format!("/v4.0.0/libpod/{path}")).header(HOST, "podman")
-}
-
-async fn send(stream: UnixStream, request: Builder, body: Value) -> Result<Response<Incoming>> {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // The task ends when the response is dropped or upgraded.
-    tokio::spawn(connection.with_upgrades());
-    sender.send_request(request.body(body)?).await.context(SILENT)
-}
-
-/// Posts a request that turns its connection into the output and the input of a process. Dropping the input closes it.
-/// Returns `None` if podman refuses.
-async fn attach(
-    stream: UnixStream,
-    path: &str,
-    body: Value,
-) -> Result<Option<(impl AsyncRead + use<>, OwnedWriteHalf)>> {
-    let request = request("POST", path).header(CONNECTION, "Upgrade").header(UPGRADE, "tcp");
-    let response = send(stream, request, body).await?;
-    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Ok(None);
-    }
-    let upgraded = hyper::upgrade::on(response).await?;
-    let parts = upgraded.downcast::<TokioIo<UnixStream>>().expect("`send` has passed this type to hyper");
-    let (output, input) = parts.io.into_inner().into_split();
-    Ok(Some((Cursor::new(parts.read_buf).chain(BufReader::new(output)), input)))
-}
-
-async fn read_reply(response: Response<Incoming>) -> Result<Option<Value>> {
-    let status = response.status().as_u16();
-    let body = Limited::new(response.into_body(), REPLY_MAX).collect().await;
-    let json = body.map_err(|error| anyhow!("cannot read podman's reply: {error}"))?.to_bytes();
-    let values = serde_json::Deserializer::from_slice(&json).into_iter().map_while(Result::ok);
-    let reply: Value = values.last().unwrap_or_default();
-    match (status, reply["error"].as_str().or(reply["message"].as_str())) {
-        (404, _) => Ok(None),
-        (..400, None) => Ok(Some(reply)),
-        (_, reason) => {
-            bail!("podman has failed: {}", reason.unwrap_or("see `journalctl --unit hopmesh-work-podman`"))
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tokio::io::AsyncWriteExt;
-
-    /// A connection to a server that answers with `reply`, and then repeats its input until that ends.
-    fn podman(reply: &'static str) -> UnixStream {
-        let (ours, mut theirs) = UnixStream::pair().unwrap();
-        tokio::spawn(async move {
-            let mut head = vec![];
-            while !head.ends_with(b"\r\n\r\n") {
-                head.push(theirs.read_u8().await.unwrap());
-            }
-            theirs.write_all(reply.as_bytes()).await.unwrap();
-            let (mut input, mut output) = theirs.split();
-            tokio::io::copy(&mut input, &mut output).await
-        });
-        ours
-    }
-
-    #[tokio::test]
-    async fn returns_the_last_value_of_a_chunked_reply() {
-        let stream =
-            podman("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n1\n\r\n2\r\n2\n\r\n0\r\n\r\n");
-        let response = send(stream, request("GET", "info"), Null).await.unwrap();
-        assert_eq!(read_reply(response).await.unwrap(), Some(2.into()));
-    }
-
-    #[tokio::test]
-    async fn attaching_keeps_early_output_and_closes_only_the_input() {
-        let stream = podman("HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\nearly ");
-        let (mut output, mut input) = attach(stream, "exec/1/start", Null).await.unwrap().unwrap();
-        input.write_all(b"late").await.unwrap();
-        drop(input);
-        let mut text = String::new();
-        output.read_to_string(&mut text).await.unwrap();
-        assert_eq!(text, "early late");
-    }
 }

@@ -292,6 +292,14 @@ fn all_pods() -> impl Iterator<Item = Name> {
     entries(PODS).into_iter().flat_map(|network| name::pods(&network))
 }
 
+/// The started pods that have this name, or use a claim of this name.
+pub(crate) fn users(name: &Name) -> Vec<Name> {
+    let claims =
+        |task: &Task| task.container.volumes.values().any(|volume| volume.claim.as_ref() == Some(&name.pod));
+    let uses = |pod: &Name| tasks(pod).iter().any(|task| pod == name || claims(task));
+    name::pods(&name.network).into_iter().filter(uses).collect()
+}
+
 pub(crate) fn tasks(name: &Name) -> Vec<Task> {
     let containers: Vec<Container> =
         serde_json::from_slice(&fs::read(name.path(CONTAINERS)).unwrap_or_default()).unwrap_or_default();

@@ -21,7 +21,7 @@ use crate::podman::Podman;
 use crate::pods::{Pods, require_runnable};
 use crate::stream::Client;
 use crate::supervisor::{Health, Runtime, Task};
-use crate::{fence, network, offer};
+use crate::{fence, images, network, offer};
 
 pub(crate) async fn serve() -> Result<()> {
     let input = std::io::stdin();
@@ -56,9 +56,13 @@ async fn answer(pods: &Rc<Pods>, mut stream: UnixStream) -> Result<()> {
     match request {
         Request::Limit(offer) => reply(stream, offer::set(pods, &network, &offer).await).await,
         Request::Check(containers) => reply(stream, require_runnable(&containers)).await,
-        Request::Pull { image, .. } => {
-            reply(stream, crate::images::provide(&network, &image).await.map(|_| None::<String>)).await
+        Request::Pull { image, policy, logins } => {
+            let provided = images::provide(&network, &image, policy, &logins).await;
+            // The disk is measured after each change.
+            pods.all.send_modify(|_| {});
+            reply(stream, provided.map(|image| image.digest)).await
         }
+        Request::VolumeUse => reply(stream, offer::volume_use(&network).await).await,
         Request::List => reply(stream, Ok(pods.list(&network))).await,
         Request::Watch => watch(pods, &network, stream).await,
         Request::Volumes => {

@@ -39,18 +39,21 @@ pub fn containers(containers: &[Container]) -> Result<()> {
             container.image.is_some() == containers[0].image.is_some(),
             "either all containers of a replica have an image, or none has"
         );
-        if let Some(image) = &container.image {
-            let is_valid = image.starts_with(char::is_alphanumeric)
-                && !image.contains(":/")
-                && is_relative(image, "._-:@");
-            ensure!(is_valid, "{image:?} is not the name of an image in a registry");
-        }
+        container.image.as_deref().map_or(Ok(()), image)?;
         for name in container.environment.keys() {
             ensure!(is_word(name, "._-"), "{name:?} is not the name of a variable");
         }
         container.volumes.values().try_for_each(|volume| label(&volume.name).map(drop))?;
         paths(container)?;
     }
+    Ok(())
+}
+
+/// Checks the name of an image.
+pub fn image(image: &str) -> Result<()> {
+    let is_valid =
+        image.starts_with(char::is_alphanumeric) && !image.contains(":/") && is_relative(image, "._-:@");
+    ensure!(is_valid, "{image:?} is not the name of an image in a registry");
     Ok(())
 }
 

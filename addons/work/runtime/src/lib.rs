@@ -126,6 +126,8 @@ pub enum Request {
     Watch,
     /// Returns the names of the pods, running or not, that have persistent volumes.
     Volumes,
+    /// Measures the same volumes, and returns a [`work_model::VolumeUse`] for each name.
+    VolumeUse,
     /// An action for the pod with this name.
     Pod(String, Action),
 }
