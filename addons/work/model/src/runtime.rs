@@ -88,6 +88,9 @@ pub enum Attach {
         follow: bool,
         /// Start with this many of the last lines.
         tail: Option<u32>,
+        /// Whether each line starts with its time in RFC 3339, and a space.
+        #[serde(default)]
+        timestamps: bool,
     },
     /// A command with the container's user, files, network and limits. It is killed when the stream closes.
     Exec {

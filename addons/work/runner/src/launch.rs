@@ -19,7 +19,7 @@ const DEFAULT_ENVIRONMENT: [(&str, &str); 4] =
 /// PostgreSQL needs the user's name.
 pub(crate) const ACCOUNTS: [&str; 2] = ["/dev/shm/.passwd", "/dev/shm/.group"];
 /// The exit code that a shell uses for a missing command.
-const NOT_FOUND: u8 = 127;
+pub(crate) const NOT_FOUND: u8 = 127;
 
 /// Replaces this process with the container's command, or with `command`, which is JSON in base64.
 pub(crate) fn run(command: Option<&str>) -> ExitCode {
@@ -36,8 +36,9 @@ fn execute(command: Option<&str>) -> Result<Infallible> {
     };
     let (program, arguments) = line.split_first().context("the command is empty")?;
     let id = rustix::process::getuid().as_raw();
-    fs::write(ACCOUNTS[0], format!("root:x:0:0::/:/bin/sh\nwork:x:{id}:{id}::/tmp:/bin/sh\n"))?;
-    fs::write(ACCOUNTS[1], format!("root:x:0:\nwork:x:{id}:\n"))?;
+    let group = rustix::process::getgid().as_raw();
+    fs::write(ACCOUNTS[0], format!("root:x:0:0::/:/bin/sh\nwork:x:{id}:{group}::/tmp:/bin/sh\n"))?;
+    fs::write(ACCOUNTS[1], format!("root:x:0:\nwork:x:{group}:\n"))?;
     let directory = container.directory.as_deref().unwrap_or("/tmp");
     std::env::set_current_dir(directory).with_context(|| format!("cannot enter {directory}"))?;
 

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use crate::limits::{CALL_TIMEOUT, REPLY_MAX};
 
 const SOCKET: &str = "/run/hopmesh-work-podman.socket";
-const SILENT: &str = "podman does not answer; see `journalctl --unit hopmesh-work-podman`";
+pub(crate) const SILENT: &str = "podman does not answer; see `journalctl --unit hopmesh-work-podman`";
 
 /// The reply, or `None` if the object does not exist. Each request has its own connection, so that dropping it
 /// cancels it.

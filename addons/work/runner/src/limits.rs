@@ -18,6 +18,14 @@ pub(crate) const CALLS_MAX: usize = 32;
 /// Bytes of a reply of podman. The progress of a pull is the longest.
 pub(crate) const REPLY_MAX: usize = 4 << 20;
 
+/// Bytes that a probe reads of a reply, as in Kubernetes.
+pub(crate) const PROBE_REPLY_MAX: usize = 10 << 10;
+/// Length of the variable part of a probe's reason. The agent publishes it in a small record.
+pub(crate) const REASON_MAX: usize = 80;
+/// TLS and gRPC probes in progress. Each is a process outside the offer.
+pub(crate) const DIALOGUES_MAX: usize = 64;
+/// Levels of directories whose group is changed. Each holds two descriptors.
+pub(crate) const DEPTH_MAX: usize = 128;
 /// Logins that are tried for one pull.
 pub(crate) const LOGINS_MAX: usize = 4;
 /// Repositories whose digests are remembered for one image.
@@ -50,7 +58,24 @@ pub(crate) const OOM_SCORE: i32 = 1000;
 /// The priority of a fence, which must run at once on a busy machine.
 pub(crate) const FENCE_NICE: i32 = -15;
 
-/// Time between SIGTERM and SIGKILL, as with Docker.
+/// The exit code after SIGKILL.
+pub(crate) const KILLED: u8 = 137;
+/// The exit code of a container that could not start, as in Kubernetes.
+pub(crate) const NOT_STARTED: u8 = 128;
+
+/// The least time between SIGTERM and SIGKILL after a slow hook, as in Kubernetes.
+pub(crate) const AFTER_HOOK_MIN: Duration = Duration::from_secs(2);
+/// The longest grace period when the machine shuts down or the package is removed. The owner is waiting.
+pub(crate) const SHUTDOWN_GRACE_MAX: Duration = Duration::from_secs(30);
+/// The longest wait for the port of a pod without a readiness probe. It may never open the port.
+pub(crate) const PORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval for trying that port.
+pub(crate) const PORT_INTERVAL: Duration = Duration::from_millis(200);
+/// For this long after its first check, a readiness probe that fails is repeated early, so that rollouts are quick.
+pub(crate) const EAGER_PERIOD: Duration = Duration::from_secs(20);
+/// Interval of those checks.
+pub(crate) const EAGER_INTERVAL: Duration = Duration::from_secs(1);
+/// The default time between SIGTERM and SIGKILL, as with Docker.
 pub(crate) const STOP_S: u64 = 10;
 /// Time for a request to arrive, and for systemd or podman to answer on a busy machine.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(60);

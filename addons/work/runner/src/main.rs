@@ -1,13 +1,17 @@
 //! `hopmesh-work-runner`: runs the pods of `hopmesh-work`, as root.
 //!
 //! ```text
-//! server ─▶ check ─▶ pods ─▶ network, fence, offer
-//!                     └─▶ supervisor ─ Runtime ─▶ systemd (sandbox, launch), podman (images)
+//! server ─▶ check ─▶ pods ─▶ network, fence, offer, volumes
+//!    └─▶ attach       └─▶ supervisor ─▶ health (the rules), probe (dialogue)
+//!                              └─ runtime ─▶ systemd (sandbox, launch), podman (specification, images, registry, libpod)
 //! ```
 //!
 //! Must never: trust a request, or open a path that a pod can change.
 
+mod attach;
+mod dialogue;
 mod fence;
+mod health;
 mod images;
 mod launch;
 mod libpod;
@@ -17,12 +21,17 @@ mod network;
 mod offer;
 mod podman;
 mod pods;
+mod probe;
 mod registry;
+mod runtime;
 mod sandbox;
 mod server;
+mod specification;
 mod stream;
 mod supervisor;
 mod systemd;
+mod task;
+mod volumes;
 
 use std::process::ExitCode;
 
@@ -43,6 +52,8 @@ enum Command {
     Fence { network: String, pod: String },
     #[command(hide = true)]
     Launch { command: Option<String> },
+    #[command(hide = true)]
+    Probe,
 }
 
 fn main() -> ExitCode {
@@ -52,6 +63,7 @@ fn main() -> ExitCode {
         Command::Fence { network, pod } => {
             sdk::run(async { fence::guard(&name::Name::new(&network, &pod)?) })
         }
+        Command::Probe => sdk::run(dialogue::run()),
         Command::Launch { command } => launch::run(command.as_deref()),
     }
 }

@@ -38,6 +38,11 @@ impl Name {
         durable::write(&self.path(file), content.as_ref(), durable::PUBLIC)
     }
 
+    /// The content of a file in JSON.
+    pub(crate) fn read<T: serde::de::DeserializeOwned>(&self, file: &str) -> Option<T> {
+        serde_json::from_slice(&fs::read(self.path(file)).ok()?).ok()
+    }
+
     pub(crate) fn number(&self, file: &str) -> Option<u64> {
         fs::read_to_string(self.path(file)).ok()?.parse().ok()
     }

@@ -19,15 +19,16 @@ use rustix::process::{Resource, getrlimit};
 use sdk::durable;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
-use work_model::{Container, Offer, VolumeUse};
+use work_model::{Offer, Pod, VolumeUse};
 
 use crate::limits::{
     BYTES_PER_OPEN_FILE, DISK_RESERVE_BYTES, FILES_SHARE, FREE_SPACE_INTERVAL, INODE_BYTES, MEASURE_INTERVAL,
     MEASURE_INTERVAL_FULL, OPEN_FILES_MIN, RUN_RESERVE_BYTES, WEIGHT,
 };
 use crate::name::{self, Name, PODS, PRIVATE, SLICE, entries};
-use crate::pods::{Pods, tasks, users};
+use crate::pods::Pods;
 use crate::systemd::{self, Bus};
+use crate::task::{tasks, users};
 use crate::{images, podman};
 
 /// The files of a network, next to its pods: the [`Offer`] and the last [`Disk`].
@@ -75,11 +76,13 @@ fn files_bytes(network: &str) -> u64 {
 }
 
 /// Takes the memory for the files of a pod from the offer, before they are written.
-pub(crate) fn reserve_files(name: &Name, containers: &[Container]) -> Result<()> {
-    let paths = containers.iter().flat_map(|container| container.files.keys());
+pub(crate) fn reserve_files(name: &Name, pod: &Pod) -> Result<()> {
+    let paths = pod.containers.iter().flat_map(|container| {
+        container.files.keys().chain(&container.directories).chain(container.volumes.keys())
+    });
     let inodes: usize = paths.map(|path| path.matches('/').count()).sum();
     // Each file is stored twice: on its own, and in the description of the pod.
-    let bytes = 2 * serde_json::to_vec(containers)?.len() as u64 + inodes as u64 * INODE_BYTES;
+    let bytes = 2 * serde_json::to_vec(pod)?.len() as u64 + inodes as u64 * INODE_BYTES;
     let share =
         read::<Offer>(&name.network, OFFER).map_or(u64::MAX, |offer| offer.memory_bytes / FILES_SHARE);
     ensure!(
@@ -166,13 +169,17 @@ impl PreviousUsage {
         {}
         write(network, DISK, &Disk { used_bytes: of_pods + images::bytes(network), limit_bytes })?;
         let Err(reason) = require_room(network) else { return Ok(()) };
-        let running = self.usage.iter().filter(|(name, _)| pods.is_running(name));
-        let growth =
-            running.map(|(name, now)| (now.saturating_sub(before.get(name).copied().unwrap_or(0)), name));
-        match growth.max() {
-            Some((1.., name)) => pods.evict(name, reason.to_string()).await,
-            Some(_) | None => Ok(()),
+        // The growth of a claim counts for all pods that use it.
+        let running = |name| users(name).into_iter().filter(|user| pods.is_running(user)).collect::<Vec<_>>();
+        let growth = self
+            .usage
+            .iter()
+            .map(|(name, now)| (now.saturating_sub(before.get(name).copied().unwrap_or(0)), name));
+        let growth = growth.filter(|(bytes, _)| *bytes > 0).map(|(bytes, name)| (bytes, running(name)));
+        for name in growth.filter(|(_, pods)| !pods.is_empty()).max().into_iter().flat_map(|(_, pods)| pods) {
+            pods.evict(&name, reason.to_string()).await?;
         }
+        Ok(())
     }
 }
 

@@ -3,62 +3,44 @@
 //! This module creates each container itself: `play kube` cannot put a pod into a slice, which the offer and
 //! the fence need.
 
-use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, Permissions};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use rustix::process::{Pid, Resource, Signal, getpgid, getrlimit, kill_process_group};
+use rustix::process::{Pid, Signal, getpgid, kill_process_group};
 use serde_json::Value::{self, Null};
 use serde_json::json;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::unix::OwnedWriteHalf;
+use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
-use work_model::Frame;
+use work_model::{Frame, Input, Pull};
 
-use crate::libpod::{attach, call, connect};
-use crate::limits::{CALL_TIMEOUT, EXIT_CODE_S, OOM_SCORE, PROGRESS_INTERVAL, STOP_S, TASKS_MAX};
-use crate::name::{PODS, PRIVATE};
-use crate::stream::Client;
-use crate::supervisor::{Runtime, State, Task, wait};
-use crate::{images, network, offer};
+use crate::launch::NOT_FOUND;
+use crate::libpod::{SILENT, attach, call, call_slow, connect};
+use crate::limits::{CALL_TIMEOUT, EXIT_CODE_S, KILLED, PROGRESS_INTERVAL};
+use crate::name::{PODS, SLICE};
+use crate::runtime::{Runtime, State, wait, wait_at_most};
+use crate::specification::specification;
+use crate::stream::{Client, Outbound};
+use crate::task::Task;
+use crate::{images, volumes};
 
 /// The host UID of root in a container. It lies above the range of systemd-nspawn (systemd.io/UIDS-GIDS).
-const ROOT: u32 = 0x7000_0000;
+pub(crate) const ROOT: u32 = 0x7000_0000;
 const GONE: &str = "podman no longer has the container or its image";
 
 pub(crate) struct Podman;
 
 impl Runtime for Podman {
-    /// Pins the image, so that a restart runs the same one even if its tag has moved.
-    async fn prepare(&self, task: &Task) -> Result<()> {
-        let image = task.container.image.as_deref().unwrap_or_default();
-        let pin = task.file(".image");
-        if Path::new(&pin).exists() {
-            return Ok(());
-        }
-        // The agent has already asked the registry, if the policy requires that.
-        let policy = task.container.pull.min(work_model::Pull::Missing);
-        Ok(fs::write(pin, images::provide(&task.name.network, image, policy, &[]).await?.id)?)
-    }
-
     async fn start(&self, task: &Task) -> Result<()> {
-        for (_, source) in task.volumes() {
-            let path = Path::new(PRIVATE).join(source);
-            DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
-            // The volume is new, or a version without an image has used it. chown follows no link, and
-            // changes the top directory last.
-            if path.metadata()?.uid() < ROOT {
-                let mut chown = tokio::process::Command::new("chown");
-                chown.args(["-RPh", &format!("+{ROOT}:+{ROOT}")]).arg(&path).kill_on_drop(true);
-                ensure!(chown.status().await?.success(), "cannot change the owner of {}", path.display());
-                // The image may name any user.
-                fs::set_permissions(path, Permissions::from_mode(0o777))?;
-            }
-        }
-        if call("POST", "containers/create", specification(task)?).await?.is_none() {
-            fs::remove_file(task.file(".image"))?;
-        }
+        // An earlier runner may have ended between creating and starting the container.
+        self.stop(task).await?;
+        volumes::prepare(task).await?;
+        let image = images::inspect(&fs::read_to_string(task.file(".image"))?).await?;
+        ensure!(!image.is_null(), GONE);
+        call("POST", "containers/create", specification(task, &image)?).await?;
         record_directories(task).await?;
         let started = call("POST", &format!("containers/{}/start", task.id()), Null).await;
         if started.is_err() {
@@ -67,14 +49,22 @@ impl Runtime for Podman {
         started?.context(GONE).map(drop)
     }
 
+    async fn terminate(&self, task: &Task, grace: Duration) -> Result<()> {
+        let path = format!("containers/{}/stop?timeout={}", task.id(), grace.as_secs_f64().round());
+        timeout(grace + CALL_TIMEOUT, call_slow("POST", &path, Null)).await.context(SILENT)?.map(drop)
+    }
+
     async fn stop(&self, task: &Task) -> Result<()> {
-        let path = format!("containers/{}?force=true&v=true&volumes=true", task.id());
-        call("DELETE", &path, Null).await.map(drop)
+        remove(&task.id()).await
     }
 
     async fn state(&self, task: &Task) -> Result<State> {
         let reply = call("GET", &format!("containers/{}/json", task.id()), Null).await?;
-        Ok(reply.map_or(State::Absent, |reply| state(&reply["State"])))
+        // A container that has never run also has the exit code 0.
+        let has_run = |reply: &Value| {
+            !["configured", "created", "initialized"].iter().any(|status| reply["State"]["Status"] == *status)
+        };
+        Ok(reply.filter(has_run).map_or(State::Absent, |reply| state(&reply["State"])))
     }
 
     fn logs(&self, task: &Task) -> Vec<String> {
@@ -84,38 +74,132 @@ impl Runtime for Podman {
 
     async fn exec(&self, task: &Task, command: &[String], terminal: bool, client: &mut Client) -> Result<u8> {
         let body = json!({"Cmd": command, "Tty": terminal, "AttachStdin": true, "AttachStdout": true, "AttachStderr": true});
-        let created = call("POST", &format!("containers/{}/exec", task.id()), body).await?.context(GONE)?;
-        let path = format!("exec/{}", created["Id"].as_str().context(GONE)?);
-        let start =
-            async { attach(connect().await?, &format!("{path}/start"), json!({"Tty": terminal})).await };
-        let attached = timeout(CALL_TIMEOUT, start).await??;
-        let (mut output, input) =
+        let path = create_command(task, body).await?;
+        let attached = start_command(&path, terminal).await?;
+        let (output, input) =
             attached.with_context(|| format!("podman cannot run {command:?}; is it in the image?"))?;
-        let current = async || Ok(state(&call("GET", &format!("{path}/json"), Null).await?.context(GONE)?));
         let resize = async |columns, rows| {
             drop(call("POST", &format!("{path}/resize?w={columns}&h={rows}"), Null).await)
         };
         let Client { inbound, outbound } = client;
         let run = async {
-            if terminal {
-                outbound.copy(&mut output, Frame::Output).await?;
-            }
-            // Without a terminal, each chunk starts with its descriptor number and its length.
-            while let (Ok(descriptor), Ok(length)) = (output.read_u32_le().await, output.read_u32().await) {
-                let frame = if descriptor == 1 { Frame::Output } else { Frame::Error };
-                outbound.copy((&mut output).take(length.into()), frame).await?;
-            }
-            wait(&current).await
+            copy_output(output, terminal, outbound).await?;
+            Ok(wait(async || command_state(&path).await).await?.unwrap_or(KILLED))
         };
         let code = tokio::select! {
             code = run => code,
             left = inbound.copy(input, resize) => Err(left),
         };
         if code.is_err() {
-            timeout(CALL_TIMEOUT, kill(&path)).await??;
+            kill(&path).await?;
         }
         code
     }
+
+    async fn run(&self, task: &Task, command: &[String], limit: Duration) -> Result<Option<u8>> {
+        // podman works outside the offer, so all probes together may keep only one of its threads busy.
+        static STARTING: Mutex<()> = Mutex::const_new(());
+        let starting = STARTING.lock().await;
+        // podman reports the end of a command promptly only if it is attached.
+        let path = create_command(task, json!({"Cmd": command, "AttachStdin": true})).await?;
+        let Some((_connection, _)) = start_command(&path, false).await? else { return Ok(Some(NOT_FOUND)) };
+        drop(starting);
+        let code = wait_at_most(limit, async || command_state(&path).await).await?;
+        if code.is_none() {
+            let _has_just_ended = kill(&path).await;
+        }
+        Ok(code)
+    }
+}
+
+/// Fetches and pins the container's image, if it has one, so that a restart runs the same one even if its tag has moved.
+/// This may be cancelled.
+pub(crate) async fn prepare(task: &Task) -> Result<()> {
+    let Some(image) = &task.container.image else { return Ok(()) };
+    let pin = task.file(".image");
+    if let Ok(id) = fs::read_to_string(&pin)
+        && !id.is_empty()
+        && !images::inspect(&id).await?.is_null()
+    {
+        return Ok(());
+    }
+    // The agent has already asked the registry, if the policy requires that.
+    let policy = task.container.pull.min(Pull::Missing);
+    Ok(fs::write(pin, images::provide(&task.name.network, image, policy, &task.pod.logins).await?.id)?)
+}
+
+/// Connects a client to the main process, until its output ends.
+pub(crate) async fn attach_main(task: &Task, client: &mut Client) -> Result<()> {
+    let container = format!("containers/{}", task.id());
+    let has_input = task.container.input != Input::Closed;
+    let path = format!("{container}/attach?detachKeys=&stdin={has_input}&stdout=true&stderr=true");
+    let attached = timeout(CALL_TIMEOUT, attach(connect().await?, &path, Null)).await??;
+    let Some((output, input)) = attached else { return Ok(()) };
+    let resize = async |columns, rows| {
+        drop(call("POST", &format!("{container}/resize?w={columns}&h={rows}"), Null).await)
+    };
+    tokio::select! {
+        copied = copy_output(output, task.container.has_terminal, &client.outbound) => copied,
+        left = client.inbound.copy(input, resize) => Err(left),
+    }
+}
+
+/// Deletes the containers of replicas that `is_wanted` rejects by their name. A power failure leaves them behind.
+pub(crate) async fn remove_dead(is_wanted: impl Fn(&str) -> bool) -> Result<()> {
+    let all = call("GET", "containers/json?all=true&external=true", Null).await?.unwrap_or_default();
+    for container in all.as_array().into_iter().flatten() {
+        let name = container["Names"][0].as_str().unwrap_or_default();
+        if name.starts_with(&format!("{SLICE}-")) && !is_wanted(name) {
+            // A new container may get the same name meanwhile, but not the same ID.
+            remove(container["Id"].as_str().unwrap_or(name)).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn remove(container: &str) -> Result<()> {
+    call("DELETE", &format!("containers/{container}?force=true&v=true&volumes=true"), Null).await.map(drop)
+}
+
+/// Returns the path of a new command in podman's API.
+async fn create_command(task: &Task, body: Value) -> Result<String> {
+    let created = call("POST", &format!("containers/{}/exec", task.id()), body).await?.context(GONE)?;
+    Ok(format!("exec/{}", created["Id"].as_str().context(GONE)?))
+}
+
+/// Returns the output and the input of a command, or `None` if podman cannot run it.
+async fn start_command(
+    path: &str,
+    terminal: bool,
+) -> Result<Option<(impl AsyncRead + use<>, OwnedWriteHalf)>> {
+    let start = async { attach(connect().await?, &format!("{path}/start"), json!({"Tty": terminal})).await };
+    timeout(CALL_TIMEOUT, start).await.context(SILENT)?
+}
+
+/// The state of a command, once it has started. Until then, podman reports the exit code 0.
+async fn command_state(path: &str) -> Result<State> {
+    let started = async {
+        while let Some(reply) = call("GET", &format!("{path}/json"), Null).await? {
+            if reply["Running"] == true || reply["CanRemove"] == true {
+                return Ok(state(&reply));
+            }
+            sleep(PROGRESS_INTERVAL).await;
+        }
+        Ok(State::Absent)
+    };
+    timeout(CALL_TIMEOUT, started).await.context(SILENT)?
+}
+
+async fn copy_output(mut output: impl AsyncRead + Unpin, terminal: bool, outbound: &Outbound) -> Result<()> {
+    if terminal {
+        outbound.copy(&mut output, Frame::Output).await?;
+    }
+    // Without a terminal, each chunk starts with its descriptor number and its length.
+    while let (Ok(descriptor), Ok(length)) = (output.read_u32_le().await, output.read_u32().await) {
+        let frame = if descriptor == 1 { Frame::Output } else { Frame::Error };
+        outbound.copy((&mut output).take(length.into()), frame).await?;
+    }
+    Ok(())
 }
 
 /// Records where the container writes outside the pod's volumes: its layer, and the volumes that its image
@@ -147,13 +231,8 @@ pub(crate) fn require_installed() -> Result<()> {
 
 /// Kills a command, which may not have started yet, and its children.
 async fn kill(path: &str) -> Result<()> {
-    while let Some(reply) =
-        call("GET", &format!("{path}/json"), Null).await?.filter(|reply| reply["CanRemove"] != true)
-    {
-        if let State::Running(pid) = state(&reply) {
-            return Ok(kill_process_group(getpgid(Some(pid))?, Signal::KILL)?);
-        }
-        sleep(PROGRESS_INTERVAL).await;
+    if let State::Running(pid) = command_state(path).await? {
+        kill_process_group(getpgid(Some(pid))?, Signal::KILL)?;
     }
     Ok(())
 }
@@ -162,53 +241,4 @@ fn state(reply: &Value) -> State {
     let pid = reply["Pid"].as_i64().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
     let code = reply["ExitCode"].as_u64().and_then(|code| code.try_into().ok()).unwrap_or(u8::MAX);
     pid.filter(|_| reply["Running"] == true).map_or(State::Ended(code), State::Running)
-}
-
-fn specification(task: &Task) -> Result<Value> {
-    let container = &task.container;
-    let bind = |from: String, to: &str, access| json!({"type": "bind", "source": from, "destination": to, "options": ["bind", "nosuid", "nodev", access]});
-    let files: BTreeSet<_> =
-        container.files.keys().map(String::as_str).chain(["/etc/resolv.conf", "/etc/hosts"]).collect();
-    let mut mounts: Vec<_> = files.into_iter().map(|path| bind(task.file(path), path, "ro")).collect();
-    mounts.extend(task.volumes().map(|(path, source)| bind(format!("{PRIVATE}/{source}"), path, "rw")));
-    // Only the owner of a network namespace may mount sysfs.
-    mounts.push(json!({"type": "tmpfs", "source": "tmpfs", "destination": "/sys", "options": ["notmpcopyup", "size=64k"]}));
-    let ids = json!([{"container_id": 0, "host_id": ROOT, "size": 1 << 16}]);
-    let memory = container.memory_bytes;
-    let cpu = u64::from(container.millicpus);
-    let limits = offer::process_limits(&task.name.network);
-    let rlimit = |kind, value: u64| json!({"type": kind, "soft": value, "hard": value});
-    // With any list, podman would ask for more processes than the runner may have.
-    let processes = getrlimit(Resource::Nproc).maximum.unwrap_or(u64::MAX);
-    Ok(json!({
-        "name": task.id(),
-        "hostname": task.name.pod,
-        "image": fs::read_to_string(task.file(".image"))?,
-        "entrypoint": (!container.command.is_empty()).then_some(&container.command),
-        "command": container.arguments,
-        "work_dir": container.directory,
-        "env": container.environment,
-        "httpproxy": false,
-        "mounts": mounts,
-        "netns": {"nsmode": "path", "value": task.name.path(network::NAMESPACE)},
-        "use_image_resolve_conf": true,
-        "use_image_hosts": true,
-        "userns": {"nsmode": "private"},
-        "idmappings": {"UIDMap": ids, "GIDMap": ids},
-        "no_new_privileges": true,
-        "cap_drop": ["MKNOD", "NET_RAW", "SETFCAP"],
-        "systemd": "false",
-        "sdnotifyMode": "ignore",
-        "healthconfig": {"Test": ["NONE"]},
-        "cgroup_parent": task.name.slice(),
-        "oom_score_adj": OOM_SCORE,
-        "resource_limits": {
-            "memory": (memory > 0).then(|| json!({"limit": memory, "swap": memory})),
-            "cpu": (cpu > 0).then(|| json!({"quota": cpu * 100, "period": 100_000})),
-            "pids": {"limit": TASKS_MAX},
-        },
-        "r_limits": [rlimit("fsize", limits.file_bytes), rlimit("nofile", limits.open_files), rlimit("nproc", processes)],
-        "stop_timeout": STOP_S,
-        "log_configuration": {"driver": "journald", "options": {"tag": task.tag()}},
-    }))
 }

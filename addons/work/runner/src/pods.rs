@@ -7,34 +7,34 @@ use std::fs;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use data_encoding::BASE64;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use rustix::mount::{MountFlags, UnmountFlags, mount_bind_recursive, mount_remount, unmount};
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio::task::JoinSet;
-use work_model::{Container, Pod, PodStatus};
+use work_model::{Container, Pod, PodStatus, Role};
 use work_runtime::check;
 
-use crate::limits::{PODS_MAX, RESTART_FIRST};
+use crate::health::{self, Health};
+use crate::limits::{KILLED, PODS_MAX, RESTART_FIRST, SHUTDOWN_GRACE_MAX};
 use crate::name::{self, Name, PODS, PRIVATE, SLICE, entries, remove};
-use crate::podman::{self, Podman};
-use crate::supervisor::{Health, Runtime, Task, supervise};
+use crate::runtime::Runtime;
 use crate::systemd::{self, Bus};
-use crate::{fence, network, offer, sandbox};
+use crate::task::{CONTAINERS, INSTANCE, SETTINGS, Task, claims, tasks, users};
+use crate::{fence, network, offer, podman, sandbox, supervisor, volumes};
 
 /// The files of a pod that last from its start to its stop.
-const CONTAINERS: &str = "started/.containers";
 const RESTARTS: &str = "started/.restarts";
 const CONTEXT: &str = "started/.context";
-/// A random number that distinguishes the pod's log from the logs of earlier pods with the same name.
-pub(crate) const INSTANCE: &str = "started/.instance";
 
 pub(crate) struct Pods {
     pub(crate) bus: Bus,
     pub(crate) all: watch::Sender<BTreeMap<Name, Entry>>,
     locks: RefCell<BTreeMap<Name, Weak<Mutex<()>>>>,
+    /// Held while a pod begins to use a claim, or persistent volumes are deleted. Take it after the pod's lock.
+    claims: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -45,10 +45,21 @@ pub(crate) struct Entry {
     supervisors: JoinSet<()>,
 }
 
+impl Entry {
+    fn health(&self) -> Vec<(Role, &Health)> {
+        self.containers.iter().map(|(task, health)| (task.container.role, health)).collect()
+    }
+}
+
 impl Pods {
     async fn new() -> Result<Rc<Self>> {
         let bus = Bus::connect().await?;
-        Ok(Rc::new(Self { bus, all: watch::Sender::default(), locks: RefCell::default() }))
+        Ok(Rc::new(Self {
+            bus,
+            all: watch::Sender::default(),
+            locks: RefCell::default(),
+            claims: Mutex::default(),
+        }))
     }
 
     /// Takes over the pods of an earlier runner. That runner's commands have lost their clients.
@@ -63,25 +74,37 @@ impl Pods {
         for (unit, ..) in pods.bus.units(systemd::COMMANDS).await? {
             pods.bus.stop(&unit).await?;
         }
-        // Adopted containers count as running until their runtime answers, so that an upgrade does not make
-        // healthy replicas flap.
-        all_pods().for_each(|name| pods.supervise(&name, &Health::Running));
+        all_pods().for_each(|name| pods.supervise(&name));
         Ok(pods)
     }
 
-    pub(crate) fn list(&self, network: &str) -> Vec<PodStatus> {
-        let status = |(name, entry): (&Name, &Entry)| {
-            let health = || entry.containers.iter().map(|(_, health)| health);
-            PodStatus {
-                name: name.pod.clone(),
-                context: entry.context.clone(),
-                is_running: health().len() > 0 && health().all(|health| *health == Health::Running),
-                restarts: entry.restarts,
-                problem: health().find_map(|health| {
-                    if let Health::Failed(why) = health { Some(why.clone()) } else { None }
-                }),
-                ..PodStatus::default()
+    /// Deletes the containers and temporary volumes that a power failure has left behind.
+    pub(crate) async fn remove_remains(self: Rc<Self>) {
+        let is_wanted = |id: &str| all_pods().flat_map(|name| tasks(&name)).any(|task| task.id() == id);
+        let mut results = vec![];
+        if podman::require_installed().is_ok() {
+            results.push(podman::remove_dead(is_wanted).await);
+        }
+        for network in entries(Path::new(PRIVATE).join("hopmesh-work-runner")) {
+            let pods = entries(Path::new(PRIVATE).join(name::volumes(&network, false)));
+            for name in pods.iter().filter_map(|pod| Name::new(&network, pod).ok()) {
+                let _locked = self.lock(&name).await;
+                if tasks(&name).is_empty() {
+                    results.push(volumes::remove(&name, false).await);
+                }
             }
+        }
+        for error in results.into_iter().filter_map(Result::err) {
+            tracing::warn!("cannot delete the remains of earlier replicas: {error:#}");
+        }
+    }
+
+    pub(crate) fn list(&self, network: &str) -> Vec<PodStatus> {
+        let status = |(name, entry): (&Name, &Entry)| PodStatus {
+            name: name.pod.clone(),
+            context: entry.context.clone(),
+            restarts: entry.restarts,
+            ..health::status(&entry.health())
         };
         self.all.borrow().iter().filter(|(name, _)| name.network == network).map(status).collect()
     }
@@ -99,39 +122,42 @@ impl Pods {
         Ok(())
     }
 
-    pub(crate) async fn start(self: &Rc<Self>, name: &Name, pod: Pod) -> Result<()> {
+    pub(crate) async fn start_pod(self: &Rc<Self>, name: &Name, mut pod: Pod) -> Result<()> {
+        check::pod(&pod)?;
         require_runnable(&pod.containers)?;
         let locked = self.lock(name).await;
         ensure!(name.path(network::NAMESPACE).exists(), "{} has no network yet", name.pod);
-        self.halt(name).await?;
-        offer::reserve_files(name, &pod.containers)?;
+        self.halt(name, Duration::MAX).await?;
+        offer::reserve_files(name, &pod)?;
         if let Some(fence_ms) = pod.fence_ms {
             fence::start(&self.bus, name, fence_ms).await?;
         }
-        // A power failure leaves temporary volumes behind.
-        remove_volumes(name, false).await?;
-        for container in &pod.containers {
-            let task = Task { name: name.clone(), container: container.clone() };
-            for (path, content) in &container.files {
-                let content =
-                    BASE64.decode(content.as_bytes()).with_context(|| format!("{path} is not base64"))?;
-                task.add_file(path, &content)?;
-            }
-            for (path, text) in network::resolver(&pod) {
-                task.add_file(path, text.as_bytes())?;
-            }
-            if container.image.is_none() {
-                sandbox::create(&task)?;
-            }
-        }
-        name.write(CONTEXT, pod.context)?;
+        name.write(CONTEXT, std::mem::take(&mut pod.context))?;
         name.write(INSTANCE, u32::from_ne_bytes(sdk::random()).to_string())?;
-        name.write(CONTAINERS, serde_json::to_vec(&pod.containers)?)?;
-        self.supervise(name, &Health::Starting);
+        let containers = std::mem::take(&mut pod.containers);
+        name.write(SETTINGS, serde_json::to_vec(&pod)?)?;
+        let tasks = Task::all(name, pod, containers.clone());
+        let waiting: Vec<_> = containers.iter().map(|container| (container.role, &Health::Waiting)).collect();
+        for task in &tasks {
+            // A power failure leaves containers behind, whose exit codes must not count.
+            self.stop(task).await?;
+            create_files(task)?;
+            task.store_health(if health::may_start(&waiting, task.index) {
+                &Health::Starting
+            } else {
+                &Health::Waiting
+            })?;
+        }
+        volumes::remove(name, false).await?;
+        let has_claims = containers.iter().flat_map(claims).next().is_some();
+        let claiming = if has_claims { Some(self.claims.lock().await) } else { None };
+        tasks.iter().try_for_each(volumes::require_same_owner)?;
+        name.write(CONTAINERS, serde_json::to_vec(&containers)?)?;
+        self.supervise(name);
+        drop(claiming);
         drop(locked);
-        let is_starting =
-            |entry: &Entry| entry.containers.iter().any(|(_, health)| *health == Health::Starting);
-        self.all.subscribe().wait_for(|all| !all.get(name).is_some_and(is_starting)).await?;
+        self.until(name, |containers| containers.iter().all(|(_, health)| **health != Health::Starting))
+            .await;
         Ok(())
     }
 
@@ -141,7 +167,9 @@ impl Pods {
         Ok(())
     }
 
-    pub(crate) async fn stop(&self, name: &Name, at_once: bool) -> Result<()> {
+    /// Removes a pod. Its grace period is cut to `grace_max`.
+    pub(crate) async fn stop_pod(self: &Rc<Self>, name: &Name, grace_max: Duration) -> Result<()> {
+        let at_once = grace_max.is_zero();
         // The first kill interrupts a stop that holds the lock. The second ends the processes of a start that
         // held it.
         if at_once {
@@ -151,8 +179,8 @@ impl Pods {
         if at_once {
             self.bus.kill(&name.slice()).await;
         }
-        self.halt(name).await?;
-        remove_volumes(name, false).await?;
+        self.halt(name, grace_max).await?;
+        volumes::remove(name, false).await?;
         network::remove(name);
         remove(name.path("")).await?;
         self.all.send_if_modified(|all| all.remove(name).is_some());
@@ -160,7 +188,7 @@ impl Pods {
     }
 
     pub(crate) fn is_running(&self, name: &Name) -> bool {
-        let runs = |entry: &Entry| entry.containers.iter().any(|(_, health)| *health == Health::Running);
+        let runs = |entry: &Entry| entry.containers.iter().any(|(_, health)| health.is_running());
         self.all.borrow().get(name).is_some_and(runs)
     }
 
@@ -173,79 +201,137 @@ impl Pods {
         if !name.path(CONTAINERS).exists() {
             return Ok(());
         }
-        let failed = Health::Failed(reason);
         self.change(name, |entry| entry.supervisors.abort_all());
-        (0..tasks(name).len()).for_each(|index| self.report(name, index, failed.clone()));
-        let stopped = self.stop_containers(name).await;
+        for task in tasks(name) {
+            // A supervisor may have noticed the kill first.
+            match self.health(&task) {
+                health if health.is_running() => {
+                    supervisor::conclude(self, &task, KILLED, Some(reason.clone()))
+                }
+                Health::Failed(code, _) => self.report(&task, Health::Failed(code, reason.clone())),
+                Health::Waiting
+                | Health::Starting
+                | Health::Launched(_)
+                | Health::Unready(_)
+                | Health::Ready
+                | Health::Ended(..) => {}
+            }
+        }
+        let stopped = self.remove_containers(name).await;
         // systemd keeps the unit, with its exit code, until the commands in it are gone.
         tokio::time::sleep(RESTART_FIRST).await;
-        self.supervise(name, &failed);
+        self.supervise(name);
         stopped
     }
 
     pub(crate) async fn remove_volumes(&self, name: &Name) -> Result<()> {
         let _locked = self.lock(name).await;
-        ensure!(tasks(name).is_empty(), "{} still uses its volumes: stop it first", name.pod);
-        remove_volumes(name, true).await
+        let _claims = self.claims.lock().await;
+        if let Some(user) = users(name).first() {
+            anyhow::bail!("{} still uses the volumes: stop it first", user.pod);
+        }
+        volumes::remove(name, true).await
+    }
+
+    /// The state of a container of a started pod.
+    pub(crate) fn health(&self, task: &Task) -> Health {
+        let all = self.all.borrow();
+        let found = all.get(&task.name).and_then(|entry| entry.containers.get(task.index));
+        found.map_or(Health::Waiting, |(_, health)| health.clone())
+    }
+
+    pub(crate) fn report(&self, task: &Task, health: Health) {
+        if self.health(task) == health {
+            return;
+        }
+        if let Err(error) = task.store_health(&health) {
+            tracing::warn!("cannot store the state of {}; is /run full? {error:#}", task.id());
+        }
+        self.change(&task.name, |entry| {
+            if let Some((_, old)) = entry.containers.get_mut(task.index) {
+                *old = health;
+            }
+        });
+    }
+
+    pub(crate) fn count_restart(&self, name: &Name) {
+        self.change(name, |entry| {
+            entry.restarts += 1;
+            let _only_a_count = name.write(RESTARTS, entry.restarts.to_string());
+        });
+    }
+
+    /// Waits until the containers of a pod meet a condition, or until the pod is stopped.
+    pub(crate) async fn until(&self, name: &Name, condition: impl Fn(&health::Containers) -> bool) {
+        let first = |all: &BTreeMap<Name, Entry>| Some(Rc::clone(&all.get(name)?.containers.first()?.0));
+        let Some(original) = first(&self.all.borrow()) else { return };
+        let is_met = |all: &BTreeMap<Name, Entry>| {
+            first(all).is_none_or(|task| !Rc::ptr_eq(&task, &original)) || condition(&all[name].health())
+        };
+        drop(self.all.subscribe().wait_for(is_met).await);
     }
 
     /// Undoes a start. The fence stays until the processes have ended.
-    async fn halt(&self, name: &Name) -> Result<()> {
+    async fn halt(self: &Rc<Self>, name: &Name, grace_max: Duration) -> Result<()> {
         if name.path("started").exists() {
             self.change(name, |entry| {
                 entry.supervisors.abort_all();
                 entry.containers.clear();
             });
-            self.stop_containers(name).await?;
+            self.terminate_containers(name, grace_max).await;
+            self.remove_containers(name).await?;
             // podman's monitors of earlier commands ignore SIGTERM.
             self.bus.kill(&name.slice()).await;
             self.bus.stop(&name.slice()).await?;
+            volumes::release(name)?;
             remove(name.path("started")).await?;
         }
         fence::stop(&self.bus, name).await
     }
 
-    async fn stop_containers(&self, name: &Name) -> Result<()> {
+    /// Ends the sidecars last, in reverse order. All containers share one grace period.
+    async fn terminate_containers(self: &Rc<Self>, name: &Name, grace_max: Duration) {
+        let began = tokio::time::Instant::now();
+        let terminate = |task: Task| {
+            let pods = Rc::clone(self);
+            let grace = task.grace().min(grace_max).saturating_sub(began.elapsed());
+            async move { supervisor::terminate(&pods, &Rc::new(task), grace).await }
+        };
+        let (sidecars, others): (Vec<_>, Vec<_>) =
+            tasks(name).into_iter().partition(|task| task.container.role == Role::Sidecar);
+        let mut ending = JoinSet::new();
+        for task in others {
+            ending.spawn_local(terminate(task));
+        }
+        ending.join_all().await;
+        for task in sidecars.into_iter().rev() {
+            terminate(task).await;
+        }
+    }
+
+    async fn remove_containers(&self, name: &Name) -> Result<()> {
         for task in tasks(name) {
-            if task.container.image.is_none() {
-                Runtime::stop(&self.bus, &task).await?;
-            } else if let Err(error) = Podman.stop(&task).await {
-                tracing::warn!("{} is killed, and may remain in `podman ps --all`: {error:#}", task.id());
+            match self.stop(&task).await {
+                Err(error) if task.container.image.is_some() => {
+                    tracing::warn!("{} is killed, and may remain in `podman ps --all`: {error:#}", task.id());
+                }
+                stopped => stopped?,
             }
         }
         Ok(())
     }
 
-    fn supervise(self: &Rc<Self>, name: &Name, health: &Health) {
+    fn supervise(self: &Rc<Self>, name: &Name) {
         let mut entry = Entry {
             context: fs::read_to_string(name.path(CONTEXT)).unwrap_or_default(),
             restarts: name.number(RESTARTS).and_then(|count| count.try_into().ok()).unwrap_or(0),
             ..Entry::default()
         };
-        for (index, task) in tasks(name).into_iter().map(Rc::new).enumerate() {
-            entry.containers.push((Rc::clone(&task), health.clone()));
-            let pods = Rc::clone(self);
-            let lock = self.mutex(name);
-            entry.supervisors.spawn_local(async move {
-                let report = |health| pods.report(&task.name, index, health);
-                match task.container.image {
-                    Some(_) => supervise(&Podman, &task, &lock, report).await,
-                    None => supervise(&pods.bus, &task, &lock, report).await,
-                }
-            });
+        for task in tasks(name).into_iter().map(Rc::new) {
+            entry.containers.push((Rc::clone(&task), task.stored_health()));
+            entry.supervisors.spawn_local(supervisor::supervise(Rc::clone(self), task));
         }
         self.all.send_modify(|all| drop(all.insert(name.clone(), entry)));
-    }
-
-    fn report(&self, name: &Name, index: usize, health: Health) {
-        self.change(name, |entry| {
-            let Some((_, old)) = entry.containers.get_mut(index) else { return };
-            if *old == Health::Running && health != Health::Running {
-                entry.restarts += 1;
-                let _only_a_count = name.write(RESTARTS, entry.restarts.to_string());
-            }
-            *old = health;
-        });
     }
 
     fn change(&self, name: &Name, change: impl FnOnce(&mut Entry)) {
@@ -267,7 +353,7 @@ pub(crate) async fn stop_all() -> Result<()> {
     let mut stops = JoinSet::new();
     for name in all_pods() {
         let pods = Rc::clone(&pods);
-        stops.spawn_local(async move { pods.stop(&name, false).await });
+        stops.spawn_local(async move { pods.stop_pod(&name, SHUTDOWN_GRACE_MAX).await });
     }
     let stopped = stops.join_all().await.into_iter().collect();
     let _not_mounted = unmount(PODS, UnmountFlags::DETACH);
@@ -282,26 +368,14 @@ pub(crate) fn require_runnable(containers: &[Container]) -> Result<()> {
     })
 }
 
-async fn remove_volumes(name: &Name, is_persistent: bool) -> Result<()> {
-    // systemd creates a symbolic link to each volume there.
-    remove(Path::new("/var/lib").join(name.volumes(is_persistent))).await?;
-    remove(Path::new(PRIVATE).join(name.volumes(is_persistent))).await
+fn create_files(task: &Task) -> Result<()> {
+    task.create_files()?;
+    for (path, text) in network::resolver(&task.pod) {
+        task.add_file(path, text.as_bytes())?;
+    }
+    if task.container.image.is_none() { sandbox::create(task) } else { Ok(()) }
 }
 
 fn all_pods() -> impl Iterator<Item = Name> {
     entries(PODS).into_iter().flat_map(|network| name::pods(&network))
-}
-
-/// The started pods that have this name, or use a claim of this name.
-pub(crate) fn users(name: &Name) -> Vec<Name> {
-    let claims =
-        |task: &Task| task.container.volumes.values().any(|volume| volume.claim.as_ref() == Some(&name.pod));
-    let uses = |pod: &Name| tasks(pod).iter().any(|task| pod == name || claims(task));
-    name::pods(&name.network).into_iter().filter(uses).collect()
-}
-
-pub(crate) fn tasks(name: &Name) -> Vec<Task> {
-    let containers: Vec<Container> =
-        serde_json::from_slice(&fs::read(name.path(CONTAINERS)).unwrap_or_default()).unwrap_or_default();
-    containers.into_iter().map(|container| Task { name: name.clone(), container }).collect()
 }

@@ -15,11 +15,11 @@ use work_model::Container;
 use work_runtime::check::SHARED;
 use work_runtime::limits::{PATH_BYTES_MAX, PATHS_MAX};
 
-use crate::limits::{OOM_SCORE, OPEN_FILES_MIN, SEARCH_MAX, STOP_S, TASKS_MAX};
+use crate::limits::{OOM_SCORE, OPEN_FILES_MIN, SEARCH_MAX, SHUTDOWN_GRACE_MAX, TASKS_MAX};
 use crate::name::PRIVATE;
-use crate::supervisor::Task;
 use crate::systemd::{self, Properties};
-use crate::{launch, network, offer};
+use crate::task::Task;
+use crate::{launch, network, offer, volumes};
 
 /// Small public files of the machine. A copy is cheaper than a mount.
 const COPIED: [&str; 5] =
@@ -77,7 +77,7 @@ pub(crate) fn require_program(container: &Container) -> Result<()> {
 pub(crate) fn create(task: &Task) -> Result<()> {
     let mut container = task.container.clone();
     container.files.clear();
-    container.environment.entry("HOSTNAME".into()).or_insert_with(|| task.name.pod.clone());
+    container.environment.entry("HOSTNAME".into()).or_insert_with(|| task.hostname().into());
     task.add_file(launch::FILE, &serde_json::to_vec(&container)?)?;
     task.add_file("/etc/nsswitch.conf", b"passwd: files\ngroup: files\nhosts: files dns\n")?;
     for path in COPIED {
@@ -117,19 +117,23 @@ pub(crate) fn properties(task: &Task) -> Properties {
     let files = SHARED.into_iter().filter(|path| !Path::new(path).is_dir());
     let mut read_only: Vec<_> = files.map(|path| bind(path.into(), path, true)).collect();
     // systemd covers /run with a tmpfs.
-    let covered = task.container.files.keys().filter(|path| path.starts_with("/run/"));
+    let is_covered = |path: &&String| path.starts_with("/run/");
+    let covered = task.container.directories.iter().chain(task.container.files.keys()).filter(is_covered);
     read_only.extend(covered.map(|path| bind(task.file(path), path, false)));
-    let (directories, volumes): (Vec<_>, Vec<_>) = task
-        .volumes()
-        .map(|(path, source)| (source.clone(), bind(format!("{PRIVATE}/{source}"), path, false)))
-        .unzip();
+    let mut writable = vec![];
+    for (path, volume, source) in volumes::sources(task) {
+        let list = if volume.is_read_only { &mut read_only } else { &mut writable };
+        list.push(bind(source.display().to_string(), path, false));
+    }
     let limits = offer::process_limits(&task.name.network);
     let mut properties = vec![
         ("Description", format!("Replica {} ({})", task.name.pod, task.container.name).into()),
         ("SyslogIdentifier", task.tag().into()),
         ("SyslogLevelPrefix", false.into()),
         ("Slice", task.name.slice().into()),
-        ("User", task.name.user().into()),
+        ("User", task.user.clone().into()),
+        // With different groups, pods that share a user cannot trace each other or read each other's secrets.
+        ("Group", task.name.user().into()),
         ("RootDirectory", task.file("").into()),
         ("NetworkNamespacePath", task.name.path(network::NAMESPACE).display().to_string().into()),
         ("BindReadOnlyPaths", read_only.into()),
@@ -148,16 +152,31 @@ pub(crate) fn properties(task: &Task) -> Properties {
         ("OOMScoreAdjust", OOM_SCORE.into()),
         ("TasksMax", TASKS_MAX.into()),
         ("KillMode", "mixed".into()),
-        ("TimeoutStopUSec", (STOP_S * 1_000_000).into()),
+        ("TimeoutStopUSec", (task.grace().min(SHUTDOWN_GRACE_MAX).as_secs().max(1) * 1_000_000).into()),
     ];
     // An empty list would clear the read-only mounts too.
-    if !volumes.is_empty() {
-        properties.push(("StateDirectory", directories.into()));
-        properties.extend([("StateDirectoryMode", 0o700_u32.into()), ("BindPaths", volumes.into())]);
+    if !writable.is_empty() {
+        properties.push(("BindPaths", writable.into()));
     }
+    properties.extend(state_directories(task));
     properties.extend(ENABLED_PROPERTIES.map(|switch| (switch, true.into())));
     properties.extend(systemd::limits(task.container.memory_bytes, task.container.millicpus));
     properties
+}
+
+/// The settings that give the volumes to the dynamic user.
+fn state_directories(task: &Task) -> Properties {
+    let all = task.container.volumes.values();
+    let directories: Vec<_> = all.filter_map(|volume| volumes::stored(&task.name, volume)).collect();
+    if directories.is_empty() {
+        return vec![];
+    }
+    vec![
+        ("StateDirectory", directories.into()),
+        ("StateDirectoryMode", 0o700_u32.into()),
+        // systemd would also mount each volume there, whole and writable.
+        ("InaccessiblePaths", vec![format!("-+{PRIVATE}")].into()),
+    ]
 }
 
 #[cfg(test)]

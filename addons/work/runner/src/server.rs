@@ -4,6 +4,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use api::DescriptorStream;
@@ -17,11 +18,9 @@ use work_runtime::{Action, Request, check, receive};
 
 use crate::limits::{CALL_TIMEOUT, PROGRESS_INTERVAL, REQUESTS_MAX, STREAMS_MAX};
 use crate::name::{self, Name, PRIVATE};
-use crate::podman::Podman;
 use crate::pods::{Pods, require_runnable};
 use crate::stream::Client;
-use crate::supervisor::{Health, Runtime, Task};
-use crate::{fence, images, network, offer};
+use crate::{attach, fence, images, network, offer, probe};
 
 pub(crate) async fn serve() -> Result<()> {
     let input = std::io::stdin();
@@ -32,6 +31,7 @@ pub(crate) async fn serve() -> Result<()> {
     let listener = UnixListener::from_std(listener)?;
     let pods = Pods::adopt().await?;
     tokio::task::spawn_local(offer::enforce(Rc::clone(&pods)));
+    tokio::task::spawn_local(Rc::clone(&pods).remove_remains());
     let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
     loop {
         let permit = Arc::clone(&requests).acquire_owned().await?;
@@ -82,6 +82,7 @@ async fn act(pods: &Rc<Pods>, name: &Name, action: Action, stream: UnixStream) -
             let stream = DescriptorStream::new(stream, 0);
             let connected = async {
                 pods.add(name)?;
+                probe::record_address(name, &link)?;
                 stream.descriptors().send(network::connect(name, link).await?);
                 Ok(())
             };
@@ -89,15 +90,15 @@ async fn act(pods: &Rc<Pods>, name: &Name, action: Action, stream: UnixStream) -
             return reply(stream, connected).await;
         }
         Action::Attach(request) => return attach(pods, name, request, stream).await,
-        Action::Start(pod) => pods.start(name, pod).await,
+        Action::Start(pod) => pods.start_pod(name, pod).await,
         Action::Context(context) => pods.set_context(name, context),
         Action::Extend(fence_ms) => fence::extend(name, fence_ms),
         Action::Redirect(ports) => {
             let _locked = pods.lock(name).await;
             network::redirect(name, &ports).await
         }
-        Action::Stop => pods.stop(name, false).await,
-        Action::Kill => pods.stop(name, true).await,
+        Action::Stop => pods.stop_pod(name, Duration::MAX).await,
+        Action::Kill => pods.stop_pod(name, Duration::ZERO).await,
         Action::RemoveVolumes => pods.remove_volumes(name).await,
     };
     reply(stream, done).await
@@ -119,41 +120,12 @@ async fn watch(pods: &Pods, network: &str, mut stream: UnixStream) -> Result<()>
 async fn attach(pods: &Pods, name: &Name, request: Attach, mut stream: UnixStream) -> Result<()> {
     static STREAMS: Semaphore = Semaphore::const_new(STREAMS_MAX);
     let permit = STREAMS.try_acquire().context("too many logs and commands are open on this machine");
-    let (_permit, task) = match permit.and_then(|permit| Ok((permit, find(pods, name, &request)?))) {
+    let (_permit, task) = match permit.and_then(|permit| Ok((permit, attach::find(pods, name, &request)?))) {
         Ok(both) => both,
         Err(error) => return reply::<()>(stream, Err(error)).await,
     };
     reply(&mut stream, Ok(())).await?;
-    match task.container.image {
-        Some(_) => relay(&Podman, &task, request, Client::new(stream)).await,
-        None => relay(&pods.bus, &task, request, Client::new(stream)).await,
-    }
-}
-
-fn find(pods: &Pods, name: &Name, request: &Attach) -> Result<Rc<Task>> {
-    let (Attach::Logs { container, .. } | Attach::Exec { container, .. }) = request else {
-        bail!("this request is not supported");
-    };
-    let all = pods.all.borrow();
-    let entry = all.get(name).filter(|entry| !entry.containers.is_empty());
-    let mut containers = entry.with_context(|| format!("{} is not started", name.pod))?.containers.iter();
-    let found =
-        containers.find(|(task, _)| container.as_ref().is_none_or(|name| *name == task.container.name));
-    let (task, health) = found.with_context(|| format!("{} has no container of that name", name.pod))?;
-    if matches!(request, Attach::Exec { .. }) {
-        fence::require_open(name)?;
-        ensure!(*health == Health::Running, "{} is not running; see its log", name.pod);
-    }
-    Ok(Rc::clone(task))
-}
-
-async fn relay(runtime: &impl Runtime, task: &Task, request: Attach, mut client: Client) -> Result<()> {
-    let code = match request {
-        Attach::Logs { follow, tail, .. } => client.journal(&runtime.logs(task), follow, tail).await,
-        Attach::Exec { command, terminal, .. } => runtime.exec(task, &command, terminal, &mut client).await,
-        Attach::Main { .. } | Attach::Port(_) => bail!("this request is not supported"),
-    };
-    client.finish(code).await
+    attach::relay(pods, &task, request, Client::new(stream)).await
 }
 
 async fn reply<T: Serialize>(mut stream: impl AsyncWrite + Unpin, result: Result<T>) -> Result<()> {

@@ -21,39 +21,39 @@ pub(crate) struct Client {
 pub(crate) struct Inbound(OwnedReadHalf);
 pub(crate) struct Outbound(Mutex<OwnedWriteHalf>);
 
+/// A selection of the journal's entries.
+pub(crate) struct Journal {
+    pub(crate) matches: Vec<String>,
+    /// The option of journalctl that selects the next entry to send.
+    pub(crate) start: String,
+    pub(crate) timestamps: bool,
+}
+
 impl Client {
     pub(crate) fn new(stream: UnixStream) -> Self {
         let (inbound, outbound) = stream.into_split();
         Self { inbound: Inbound(inbound), outbound: Outbound(outbound.into()) }
     }
 
-    /// Sends the matching messages of the journal.
+    /// Sends entries of the journal, and copies the client's input. With `until`, it also waits for entries until then.
     pub(crate) async fn journal(
         &mut self,
-        matches: &[String],
-        follow: bool,
-        tail: Option<u32>,
+        mut journal: Journal,
+        until: Option<impl Future<Output = ()>>,
+        input: impl AsyncWrite + Unpin,
     ) -> Result<u8> {
-        let mut command = Command::new("journalctl");
-        command
-            .args(["--quiet", "--all", "--output=json", "--output-fields=MESSAGE,CONTAINER_PARTIAL_MESSAGE"])
-            .args(follow.then_some("--follow"))
-            .args(matches);
-        command.arg(tail.map_or("--no-tail".into(), |lines| format!("--lines={lines}")));
-        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
-        let output = child.stdout.take().context("journalctl has no output")?;
         let copy = async {
-            let mut entries = BufReader::new(output).lines();
-            while let Some(entry) = entries.next_line().await? {
-                self.outbound.copy(&line(&entry.parse()?)[..], Frame::Output).await?;
+            if let Some(until) = until {
+                journal.send(&self.outbound, &["--follow"], until).await?;
+                // The last lines may still be on their way to the journal.
+                Command::new("journalctl").arg("--sync").kill_on_drop(true).status().await?;
             }
-            anyhow::Ok(())
+            journal.send(&self.outbound, &[], std::future::pending()).await
         };
         tokio::select! {
-            copied = copy => copied?,
-            left = self.inbound.copy(tokio::io::sink(), async |_, _| ()) => return Err(left),
+            code = copy => code,
+            left = self.inbound.copy(input, async |_, _| ()) => Err(left),
         }
-        Ok((!child.wait().await?.success()).into())
     }
 
     pub(crate) async fn finish(self, code: Result<u8>) -> Result<()> {
@@ -61,6 +61,41 @@ impl Client {
             self.outbound.copy(format!("error: {error:#}\n").as_bytes(), Frame::Error).await?;
         }
         Ok(Frame::Exit(code.unwrap_or(u8::MAX)).write(&mut self.outbound.0.into_inner()).await?)
+    }
+}
+
+impl Journal {
+    async fn send(
+        &mut self,
+        outbound: &Outbound,
+        options: &[&str],
+        until: impl Future<Output = ()>,
+    ) -> Result<u8> {
+        let mut command = Command::new("journalctl");
+        command.args([
+            "--quiet",
+            "--all",
+            "--output=json",
+            "--output-fields=MESSAGE,CONTAINER_PARTIAL_MESSAGE",
+        ]);
+        command.args(options).arg(&self.start).args(&self.matches);
+        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+        let mut entries = BufReader::new(child.stdout.take().context("journalctl has no output")?).lines();
+        let mut until = std::pin::pin!(until);
+        let mut is_new_line = true;
+        loop {
+            let entry = tokio::select! {
+                entry = entries.next_line() => entry?,
+                () = &mut until => return Ok(0),
+            };
+            let Some(entry) = entry else { return Ok((!child.wait().await?.success()).into()) };
+            let entry = entry.parse()?;
+            let time = timestamp(&entry).filter(|_| self.timestamps && is_new_line).unwrap_or_default();
+            let line = [time.into_bytes(), line(&entry)].concat();
+            is_new_line = line.ends_with(b"\n");
+            outbound.copy(&line[..], Frame::Output).await?;
+            self.start = format!("--after-cursor={}", entry["__CURSOR"].as_str().unwrap_or_default());
+        }
     }
 }
 
@@ -118,4 +153,12 @@ fn line(entry: &Value) -> Vec<u8> {
         line.push(b'\n');
     }
     line
+}
+
+/// The time of a journal entry in RFC 3339, and a space.
+fn timestamp(entry: &Value) -> Option<String> {
+    let microseconds: i64 = entry["__REALTIME_TIMESTAMP"].as_str()?.parse().ok()?;
+    let time = time::OffsetDateTime::from_unix_timestamp(microseconds / 1_000_000).ok()?;
+    let (hour, minute, second) = time.to_hms();
+    Some(format!("{}T{hour:02}:{minute:02}:{second:02}.{:06}Z ", time.date(), microseconds % 1_000_000))
 }

@@ -1,169 +1,147 @@
-//! Keeps one container running. Neither systemd 252 nor podman can restart with a growing pause, or knows about fences.
+//! Runs one container by the rules in `health.rs`. Neither systemd 252 nor podman can restart with a growing pause, or knows
+//! about fences.
 
-use std::fs::{self, File};
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
-use std::time::Instant;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
-use tokio::io::unix::AsyncFd;
-use tokio::sync::Mutex;
-use tokio::time::sleep;
-use work_model::Container;
+use anyhow::Result;
+use tokio::time::{sleep, timeout};
+use work_model::Role;
 
-use crate::limits::{PROGRESS_INTERVAL, RESTART_FIRST, RESTART_MAX};
-use crate::name::Name;
-use crate::stream::Client;
-use crate::{fence, offer};
+use crate::health::{self, Health};
+use crate::limits::{AFTER_HOOK_MIN, KILLED, NOT_STARTED};
+use crate::pods::Pods;
+use crate::runtime::{Runtime, State, wait};
+use crate::task::Task;
+use crate::{fence, offer, podman, probe};
 
-/// A way to run containers.
-pub(crate) trait Runtime {
-    /// Fetches everything that a start needs. This may be cancelled.
-    async fn prepare(&self, _: &Task) -> Result<()> {
-        Ok(())
-    }
-    /// Starts a container that does not exist yet, in its pod's slice and network namespace.
-    async fn start(&self, task: &Task) -> Result<()>;
-    /// Stops and removes a container.
-    async fn stop(&self, task: &Task) -> Result<()>;
-    /// The container's entry in the runtime's own list.
-    async fn state(&self, task: &Task) -> Result<State>;
-    /// The journal matches that select the container's output.
-    fn logs(&self, task: &Task) -> Vec<String>;
-    /// Runs a command in the container, and returns the exit code. Kills the command if the client
-    /// disconnects.
-    async fn exec(&self, task: &Task, command: &[String], terminal: bool, client: &mut Client) -> Result<u8>;
+/// The end of one run of a container.
+struct End {
+    code: u8,
+    /// The reason, if the process did not end by itself.
+    cause: Option<String>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum State {
-    Absent,
-    Running(Pid),
-    /// The container has ended with this exit code, or with 128 plus the signal.
-    Ended(u8),
+/// Adopts or starts the container, and restarts it until its end or the fence. The holder of the pod's lock may cancel this.
+pub(crate) async fn supervise(pods: Rc<Pods>, task: Rc<Task>) {
+    if task.container.role != Role::Sidecar {
+        return repeat(&pods, &task).await;
+    }
+    let is_needless = |containers: &health::Containers| {
+        let mut later = containers[task.index + 1..].iter().filter(|(role, _)| *role == Role::Sidecar);
+        health::outcome(containers).is_some() && later.all(|(_, health)| matches!(health, Health::Ended(..)))
+    };
+    let needless = async {
+        pods.until(&task.name, is_needless).await;
+        pods.lock(&task.name).await
+    };
+    // The lock ensures that no start is cancelled halfway.
+    tokio::select! {
+        () = repeat(&pods, &task) => return,
+        _locked = needless => {}
+    }
+    terminate(&pods, &task, task.grace()).await;
+    remove(&pods, &task).await;
+    pods.report(&task, Health::Ended(0, None));
 }
 
-/// The state of a container for the agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Health {
-    Starting,
-    Running,
-    Failed(String),
-}
-
-/// A container of a pod, after [`work_runtime::check`].
-pub(crate) struct Task {
-    pub(crate) name: Name,
-    pub(crate) container: Container,
-}
-
-impl Task {
-    pub(crate) fn id(&self) -> String {
-        self.name.container(&self.container.name)
+/// Runs the `pre_stop` hook of a running container, and then ends its processes.
+pub(crate) async fn terminate(pods: &Rc<Pods>, task: &Rc<Task>, mut grace: Duration) {
+    if !matches!(pods.state(task).await, Ok(State::Running(_))) {
+        return;
     }
-
-    /// Its identifier in the journal.
-    pub(crate) fn tag(&self) -> String {
-        format!("{}.{:08x}", self.name.pod, self.name.number(crate::pods::INSTANCE).unwrap_or(0))
-    }
-
-    /// The host path of the file that the container sees at `path`.
-    pub(crate) fn file(&self, path: &str) -> String {
-        // systemd mounts over the root's /run before it mounts files there.
-        let beside = if path.starts_with("/run/") { ".covered" } else { "" };
-        format!("{}/{}{beside}{path}", self.name.path("started").display(), self.container.name)
-    }
-
-    /// Creates a file unless it exists. The file may be a script.
-    pub(crate) fn add_file(&self, path: &str, content: &[u8]) -> Result<()> {
-        let file = self.file(path);
-        if !Path::new(&file).exists() {
-            Path::new(&file).parent().map_or(Ok(()), fs::create_dir_all)?;
-            let created = File::options().write(true).create_new(true).mode(0o555).open(file);
-            created.with_context(|| format!("cannot create {path}"))?.write_all(content)?;
+    if let Some(hook) = task.container.pre_stop.as_ref().filter(|_| !grace.is_zero()) {
+        let began = Instant::now();
+        tokio::select! {
+            result = timeout(grace, probe::hook(pods, task, hook)) => {
+                if let Ok(Err(why)) = result {
+                    tracing::warn!("the preStop hook of {} has failed: {why}", task.id());
+                }
+            }
+            _ended = wait(async || pods.state(task).await) => {}
         }
-        Ok(())
+        grace = grace.saturating_sub(began.elapsed()).max(AFTER_HOOK_MIN);
     }
-
-    /// The path of each volume in the container, and its source relative to [`crate::name::PRIVATE`].
-    pub(crate) fn volumes(&self) -> impl Iterator<Item = (&str, String)> {
-        let volumes = self.container.volumes.iter();
-        volumes.map(|(path, volume)| {
-            (&**path, format!("{}/{}", self.name.volumes(volume.is_persistent), volume.name))
-        })
+    if let Err(error) = pods.terminate(task, grace).await {
+        tracing::warn!("cannot stop {}: {error:#}", task.id());
     }
 }
 
-/// Adopts or starts the container, and restarts it until the fence. The holder of `lock` may cancel this.
-pub(crate) async fn supervise(
-    runtime: &impl Runtime,
-    task: &Task,
-    lock: &Mutex<()>,
-    report: impl Fn(Health),
-) {
-    let mut pause = RESTART_FIRST;
-    loop {
+async fn repeat(pods: &Rc<Pods>, task: &Rc<Task>) {
+    if pods.health(task) == Health::Waiting {
+        pods.until(&task.name, |containers| health::may_start(containers, task.index)).await;
+        pods.report(task, Health::Starting);
+    }
+    let mut pause = Duration::ZERO;
+    while !matches!(pods.health(task), Health::Ended(..)) {
         let started = Instant::now();
-        let ended = run(runtime, task, lock, &report).await;
+        let ended = run(pods, task).await;
         // A pod that is being stopped has not failed.
-        let locked = lock.lock().await;
-        let fenced = fence::require_open(&task.name);
-        let name = &task.container.name;
-        let is_fenced = fenced.is_err();
-        let has_ended = ended.is_ok();
-        report(Health::Failed(match fenced.and(ended) {
-            Ok(137) => format!("{name} was killed; it may need more memory"),
-            Ok(code) => format!("{name} has ended with exit code {code}; see its log"),
-            Err(error) => format!("{error:#}"),
-        }));
-        if (has_ended || is_fenced)
-            && let Err(error) = runtime.stop(task).await
-        {
-            tracing::warn!("cannot remove {}: {error:#}", task.id());
+        let locked = pods.lock(&task.name).await;
+        if let Err(fenced) = fence::require_open(&task.name) {
+            pods.report(task, Health::Failed(KILLED, fenced.to_string()));
+            break;
+        }
+        match ended {
+            Ok(end) => {
+                conclude(pods, task, end.code, end.cause);
+                remove(pods, task).await;
+            }
+            // The runtime does not answer, and the container may well be running.
+            Err(error) if pods.health(task).is_running() => tracing::warn!("{}: {error:#}", task.id()),
+            Err(error) => pods.report(task, Health::Failed(NOT_STARTED, format!("{error:#}"))),
         }
         drop(locked);
-        if is_fenced {
-            return;
-        }
-        if started.elapsed() > RESTART_MAX {
-            pause = RESTART_FIRST;
-        }
+        pause = health::pause(pause, started.elapsed());
         sleep(pause).await;
-        pause = RESTART_MAX.min(pause * 2);
+    }
+    remove(pods, task).await;
+}
+
+/// Records the end of a run. `cause` is the reason, if the process did not end by itself.
+pub(crate) fn conclude(pods: &Pods, task: &Task, code: u8, cause: Option<String>) {
+    let name = &task.container.name;
+    let has_failed = code != 0 || cause.is_some();
+    let why = cause.unwrap_or_else(|| match code {
+        KILLED => format!("{name} was killed; it may need more memory"),
+        code => format!("{name} has ended with exit code {code}; see its log"),
+    });
+    if health::restarts(task.container.role, task.pod.restart, has_failed) {
+        pods.count_restart(&task.name);
+        pods.report(task, Health::Failed(code, why));
+    } else {
+        pods.report(task, Health::Ended(code, has_failed.then_some(why)));
     }
 }
 
-async fn run(runtime: &impl Runtime, task: &Task, lock: &Mutex<()>, report: &impl Fn(Health)) -> Result<u8> {
-    if runtime.state(task).await? == State::Absent {
+async fn run(pods: &Rc<Pods>, task: &Rc<Task>) -> Result<End> {
+    if pods.state(task).await? == State::Absent && !pods.health(task).is_running() {
         offer::require_room(&task.name.network)?;
-        runtime.prepare(task).await?;
-        let _locked = lock.lock().await;
+        podman::prepare(task).await?;
+        let _locked = pods.lock(&task.name).await;
         fence::require_open(&task.name)?;
-        runtime.start(task).await?;
+        if let Err(error) = pods.start(task).await {
+            return Ok(End { code: NOT_STARTED, cause: Some(format!("{error:#}")) });
+        }
     }
     fence::require_open(&task.name)?;
-    report(Health::Running);
-    wait(async || runtime.state(task).await).await
+    let ended = || wait(async || pods.state(task).await);
+    let (code, cause) = tokio::select! {
+        biased;
+        cause = probe::monitor(pods, task) => {
+            tracing::warn!("stopping {}: {cause}", task.id());
+            pods.report(task, Health::Launched(cause.clone()));
+            terminate(pods, task, task.grace()).await;
+            (ended().await?, Some(cause))
+        }
+        code = ended() => (code?, None),
+    };
+    let lost = || code.is_none().then(|| format!("{} was stopped on its machine", task.container.name));
+    Ok(End { code: code.unwrap_or(KILLED), cause: cause.or_else(lost) })
 }
 
-/// Waits for the end of a process that is not our child.
-#[expect(deprecated, reason = "`AsyncFd::new` is sound with an owned descriptor")]
-pub(crate) async fn wait(state: impl AsyncFn() -> Result<State>) -> Result<u8> {
-    loop {
-        let pid = match state().await? {
-            State::Running(pid) => pid,
-            State::Ended(code) => return Ok(code),
-            State::Absent => anyhow::bail!("the process was stopped on its machine"),
-        };
-        match pidfd_open(pid, PidfdFlags::empty()) {
-            // The process ID may have been reused, so check it again.
-            Ok(process) if state().await? == State::Running(pid) => {
-                drop(AsyncFd::new(process)?.readable().await?)
-            }
-            Ok(_) | Err(_) => {}
-        }
-        sleep(PROGRESS_INTERVAL).await;
+async fn remove(pods: &Pods, task: &Task) {
+    if let Err(error) = pods.stop(task).await {
+        tracing::warn!("cannot remove {}: {error:#}", task.id());
     }
 }

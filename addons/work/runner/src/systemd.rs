@@ -3,10 +3,11 @@
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use data_encoding::{BASE64, HEXLOWER};
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 use serde::Serialize;
@@ -17,24 +18,35 @@ use work_model::Frame;
 use zbus::wire::{OwnedObjectPath, OwnedVariant, Variant};
 use zbus::{Connection, DynamicType, Message};
 
-use crate::limits::{CALL_TIMEOUT, CALLS_MAX, PROGRESS_INTERVAL};
+use crate::limits::{CALL_TIMEOUT, CALLS_MAX, KILLED, PROGRESS_INTERVAL};
 use crate::name::entries;
+use crate::runtime::{Runtime, State, wait, wait_at_most};
 use crate::stream::Client;
-use crate::supervisor::{Runtime, State, Task, wait};
-use crate::{PROGRAM, sandbox};
+use crate::task::Task;
+use crate::{PROGRAM, sandbox, volumes};
 
 /// Matches the units of all commands.
 pub(crate) const COMMANDS: &str = "hopmesh_exec-*.service";
 /// CLD_EXITED (waitid(2)).
 const EXITED: i32 = 1;
+/// A priority of syslog(3).
+const LOG_ERR: i32 = 3;
 const SYSTEMD: &str = "org.freedesktop.systemd1";
 
 impl Runtime for Bus {
     async fn start(&self, task: &Task) -> Result<()> {
+        volumes::prepare(task).await?;
         // Earlier mounts may still show the programs from before an upgrade.
         sandbox::unmount_shared(task);
         sandbox::mount_shared(task)?;
         self.start(&unit(task), &["launch"], sandbox::properties(task)).await
+    }
+
+    async fn terminate(&self, task: &Task, grace: Duration) -> Result<()> {
+        let _no_process = self.manage("KillUnit", &(unit(task), "main", Signal::TERM.as_raw())).await;
+        wait_at_most(grace, async || self.state(task).await).await?;
+        self.kill(&unit(task)).await;
+        Ok(())
     }
 
     async fn stop(&self, task: &Task) -> Result<()> {
@@ -62,23 +74,15 @@ impl Runtime for Bus {
         let output = Receiver::from_owned_fd_unchecked(output)?;
         let errors = Receiver::from_owned_fd_unchecked(errors)?;
 
-        // An older runner may have started the container.
-        sandbox::mount_shared(task)?;
-        let mut properties = sandbox::properties(task);
-        properties.extend(
-            ["JoinsNamespaceOf", "Requisite", "After"].map(|relation| (relation, vec![unit(task)].into())),
-        );
         let names =
             ["StandardInputFileDescriptor", "StandardOutputFileDescriptor", "StandardErrorFileDescriptor"];
-        properties.extend(names.into_iter().zip(theirs.map(|end| zbus::Fd::from(end).into())));
-        properties.push(("KillSignal", rustix::process::Signal::KILL.as_raw().into()));
-        let unit = COMMANDS.replace('*', &HEXLOWER.encode(&sdk::random::<8>()));
-        self.start(&unit, &["launch", &BASE64.encode(&serde_json::to_vec(command)?)], properties).await?;
+        let streams = names.into_iter().zip(theirs.map(|end| zbus::Fd::from(end).into()));
+        let unit = start_command(self, task, command, streams.collect()).await?;
 
         // systemd keeps its copies of the descriptors open for as long as the unit exists.
         let run = async {
             let code = wait(async || state(self, &unit).await).await;
-            self.stop(&unit).await.and(code)
+            self.stop(&unit).await.and(code).map(|code| code.unwrap_or(KILLED))
         };
         let Client { inbound, outbound } = client;
         let all = async {
@@ -90,6 +94,35 @@ impl Runtime for Bus {
         };
         self.stop(&unit).await.and(code)
     }
+
+    async fn run(&self, task: &Task, command: &[String], limit: Duration) -> Result<Option<u8>> {
+        let settings = vec![
+            // The time limit starts when the sandbox exists.
+            ("Type", "exec".into()),
+            ("StandardOutput", "null".into()),
+            ("StandardError", "null".into()),
+            // Otherwise each check leaves several lines in the journal.
+            ("LogLevelMax", LOG_ERR.into()),
+        ];
+        let unit = start_command(self, task, command, settings).await?;
+        let code = wait_at_most(limit, async || state(self, &unit).await).await;
+        self.stop(&unit).await.and(code)
+    }
+}
+
+/// Starts a command as a unit beside the container's, and returns the unit's name.
+async fn start_command(bus: &Bus, task: &Task, command: &[String], settings: Properties) -> Result<String> {
+    // An older runner may have started the container.
+    sandbox::mount_shared(task)?;
+    let mut properties = sandbox::properties(task);
+    properties.extend(
+        ["JoinsNamespaceOf", "Requisite", "After"].map(|relation| (relation, vec![unit(task)].into())),
+    );
+    properties.push(("KillSignal", Signal::KILL.as_raw().into()));
+    properties.extend(settings);
+    let unit = COMMANDS.replace('*', &HEXLOWER.encode(&sdk::random::<8>()));
+    bus.start(&unit, &["launch", &BASE64.encode(&serde_json::to_vec(command)?)], properties).await?;
+    Ok(unit)
 }
 
 /// The host paths of a container's `/tmp` and `/var/tmp`.
@@ -185,8 +218,7 @@ impl Bus {
     }
 
     pub(crate) async fn kill(&self, unit: &str) {
-        let _no_process =
-            self.manage("KillUnit", &(unit, "all", rustix::process::Signal::KILL.as_raw())).await;
+        let _no_process = self.manage("KillUnit", &(unit, "all", Signal::KILL.as_raw())).await;
     }
 
     /// Changes a unit until the next boot.

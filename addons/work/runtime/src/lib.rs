@@ -139,7 +139,7 @@ pub enum Action {
     /// See [`Runner::connect`].
     Connect(Link),
     /// Starts the processes, and replaces any earlier ones. Returns after the first attempt, which may pull an image.
-    /// If that fails, [`PodStatus::problem`] has the reason, and the runner retries.
+    /// If that fails, [`PodStatus::problem`] has the reason, and the runner retries. It does not wait for init containers.
     Start(Pod),
     /// Replaces [`Pod::context`].
     Context(String),
@@ -152,9 +152,9 @@ pub enum Action {
     Attach(Attach),
     /// Removes a pod, if it exists, except for its persistent volumes. Returns when its processes have ended.
     Stop,
-    /// `Stop` without the ten seconds between SIGTERM and SIGKILL.
+    /// `Stop` without hooks and without the grace period.
     Kill,
-    /// Deletes the persistent volumes of a pod that is not started.
+    /// Deletes the persistent volumes of a pod that is not started, or a claim that no started pod uses.
     RemoveVolumes,
 }
 
