@@ -36,7 +36,7 @@ pub(crate) async fn logs(cluster: &impl Cluster, replica: &Replica, request: &Re
     let container = request.parameter("container");
     let follow = request.flag("follow");
     let tail = request.number("tailLines")?;
-    let log = cluster.attach(replica, Attach::Logs { container, follow, tail }).await?;
+    let log = cluster.attach(replica, Attach::Logs { container, follow, tail, timestamps: false }).await?;
     let chunks = stream::unfold(log, async |mut log| match Frame::read(&mut log).await {
         Ok(Frame::Output(bytes) | Frame::Error(bytes)) => Some((bytes.into(), log)),
         _ => None,

@@ -87,8 +87,12 @@ impl Logs {
         replica: &Replica,
         format: impl Fn(&[u8]) -> Vec<u8>,
     ) -> Result<()> {
-        let request =
-            Attach::Logs { container: self.target.container.clone(), follow: self.follow, tail: self.tail };
+        let request = Attach::Logs {
+            container: self.target.container.clone(),
+            follow: self.follow,
+            tail: self.tail,
+            timestamps: false,
+        };
         let mut stream = attach(options, replica, request).await?;
         let mut line = vec![];
         while let Frame::Output(bytes) | Frame::Error(bytes) =
