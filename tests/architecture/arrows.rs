@@ -71,6 +71,8 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-share-dht",
             "hopmesh-share-https",
             "hopmesh-wire",
+            "hopmesh-work-model",
+            "hopmesh-work-runtime",
         ],
     ),
     above("hopmesh-api", "api", &["hopmesh-platform"]),

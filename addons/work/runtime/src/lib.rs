@@ -105,6 +105,7 @@ pub type Redirect = (Port, u16);
 /// A request. It is sent after the name of the network.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "a connection carries only one")]
 pub enum Request {
     /// Limits all pods together, until the next boot.
     Limit(Offer),
@@ -135,6 +136,7 @@ pub enum Request {
 /// A request that concerns one pod. A pod's life is `Connect`, `Start` and `Stop`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "a connection carries only one")]
 pub enum Action {
     /// See [`Runner::connect`].
     Connect(Link),

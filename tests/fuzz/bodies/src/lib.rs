@@ -20,6 +20,7 @@ mod merge;
 mod message;
 mod packet;
 mod plain;
+mod pod;
 mod record;
 mod split;
 mod standard;
@@ -56,6 +57,7 @@ pub const TARGETS: &[(&str, Body)] = &[
     ("name", text::name),
     ("nsm", nsm::fuzz::message),
     ("packet", packet::packet),
+    ("pod", pod::pod),
     ("policy", access::document),
     ("record", record::record),
     ("share", share::fuzz::input),
