@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::binary::programs;
-use crate::debian::{once, run};
+use crate::debian::{debian, once, run};
 use crate::{Done, Machine, Process, Up, wait_for};
 
 /// Timeout for a boot or a command.
@@ -37,6 +37,18 @@ END
 (cd guest && find . | busybox cpio -o -H newc >../initrd)
 truncate -s 32M disk
 mkfs.ext4 -q -b 4096 disk"#;
+/// Replaces the disk with the Debian tree `$0` and the package `$1`. A unit takes over the shell.
+const DEBIAN: &str = r#"mkdir -p root upper work
+mount -t overlay -o "lowerdir=$0,upperdir=upper,workdir=work" root root || cp --archive "$0/." root
+dpkg-deb --fsys-tarfile "$1" | tar --extract --keep-directory-symlink --directory root
+cp --archive guest/lib/modules root/usr/lib
+{ echo 'busybox modprobe overlay'; sed -n '/^exec <>/,$p' guest/init | grep -v ^mount; } >root/shell
+printf '[Unit]\nAfter=dbus.service\n[Service]\nPassEnvironment=shell\nExecStart=sh /shell\n' >root/etc/systemd/system/shell.service
+ln -s ../shell.service root/etc/systemd/system/multi-user.target.wants
+ln -s /dev/null root/etc/systemd/system/serial-getty@.service
+echo 0123456789abcdef0123456789abcdef >root/etc/machine-id
+truncate -s 2G disk
+mkfs.ext4 -Fq -d root disk"#;
 /// Runs QEMU from the tree `$0`, with the program and options `$1`, and the kernel's arguments `$2`.
 const QEMU: &str = r#"export LD_LIBRARY_PATH="$0/host/usr/lib/x86_64-linux-gnu:$0/host/lib/x86_64-linux-gnu"
 export QEMU_MODULE_DIR="$0/host/usr/lib/x86_64-linux-gnu/qemu"
@@ -94,6 +106,19 @@ impl Emulated {
     #[must_use]
     pub fn arm(machine: Machine, programs: &[PathBuf]) -> Self {
         Self::with(&ARM, machine, programs)
+    }
+
+    /// Like [`Emulated::new`], with Debian and one of our packages on the disk. `exec switch_root /disk /sbin/init` boots it.
+    ///
+    /// # Panics
+    /// Also if the disk cannot be written.
+    #[must_use]
+    pub fn debian(machine: Machine, package: &str) -> Self {
+        let computer = Self::with(&PC, machine, &[]);
+        let mut install = Command::new("unshare");
+        install.args(["--mount", "sh", "-ec", DEBIAN]).arg(debian()).arg(crate::package::build(package));
+        run(install.current_dir(computer.machine.folder())).expect("cannot write Debian to the disk");
+        computer
     }
 
     fn with(model: &'static Model, machine: Machine, programs: &[PathBuf]) -> Self {

@@ -17,7 +17,7 @@ version=$(ls debian/tree/lib/modules)
 mkdir -p guest/bin guest/dev guest/proc guest/sys guest/run guest/etc guest/tmp guest/disk "guest/lib/modules/$version"
 busybox depmod -b debian/tree "$version"
 modules=debian/tree/lib/modules/$version
-for module in $(grep -E '/(virtio_(pci|blk|net)|tun|wireguard)\.ko:' "$modules/modules.dep" | tr -d :); do
+for module in $(grep -E '/(virtio_(pci|blk|net)|overlay|tun|wireguard)\.ko:' "$modules/modules.dep" | tr -d :); do
     install -D "$modules/$module" "guest/lib/modules/$version/$module"
 done
 busybox depmod -b guest "$version"

@@ -2,6 +2,10 @@
 
 #![expect(clippy::unwrap_used, reason = "the steps of the tests are functions")]
 
+mod life;
+mod long;
+mod volumes;
+
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
@@ -175,9 +179,10 @@ fn a_pod_works_and_is_confined(ada: &Booted, image: Option<&str>) {
     streams_work(ada);
 
     act(ada, "web-0", json!({"context": "later"})).unwrap();
+    // The first version of the runner did not write these files.
+    ada.shell("cd /run/hopmesh-work-runner/home/web-0/started && rm .settings main.health");
     ada.shell("systemctl kill --signal KILL hopmesh-work-runner; systemctl restart hopmesh-work-runner");
-    let adopted =
-        json!([{"name": "web-0", "context": "later", "is_running": true, "restarts": 0, "problem": null}]);
+    let adopted = json!([{"name": "web-0", "context": "later", "is_running": true, "restarts": 0, "problem": null, "unready": null, "exit_code": null}]);
     assert_eq!((sh("true").1, call(ada, json!("list")).unwrap().0), (0, adopted));
     let _unread = [connect(ada, "web-0", "10.9.0.2"), connect(ada, "web-0", "10.9.0.3")];
     wait_until("the device is replaced", PATIENCE, || sh("ip address").0.find("10.9.0.3"));
