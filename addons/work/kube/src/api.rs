@@ -12,17 +12,19 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use sdk::{Permit, Quota};
+use serde_json::Value;
 use subtle::ConstantTimeEq;
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
-use work_model::Cluster;
+use work_model::{Attach, Cluster, Error};
 
 use crate::http::{self, Request, Response, Result, Status};
+use crate::json::Json;
 use crate::limits::{BODY_MAX, CLIENT_TIMEOUT, CONNECTIONS_MAX, HEAD_MAX, REQUEST_TIMEOUT};
 use crate::resource::{Id, Resource};
 use crate::store::Store;
-use crate::{attach, discovery, read};
+use crate::{attach, discovery, forward, read, unsupported};
 
 pub(crate) struct Api<C> {
     pub(crate) cluster: Rc<C>,
@@ -34,7 +36,7 @@ pub(crate) struct Api<C> {
     connections: Quota<()>,
 }
 
-impl<C: Cluster> Api<C> {
+impl<C: Cluster + 'static> Api<C> {
     pub(crate) fn new(cluster: Rc<C>, secret: String) -> Self {
         let store = Rc::new(Store::new(cluster.state()));
         Self { cluster, store, writing: Mutex::new(()), secret, connections: Quota::new(CONNECTIONS_MAX) }
@@ -68,7 +70,9 @@ impl<C: Cluster> Api<C> {
     /// kubectl prints it in some errors.
     fn authenticate<'a>(&self, request: &'a Request) -> Result<&'a str> {
         let is_local = matches!(request.header(HOST).split(':').next(), Some("127.0.0.1" | "localhost"));
-        if !is_local || request.head.headers.contains_key(ORIGIN) {
+        // The Python client names the API itself as the origin of a WebSocket. The API serves no web page.
+        let is_own = request.header(ORIGIN).strip_prefix("http://") == Some(request.header(HOST));
+        if !is_local || request.head.headers.contains_key(ORIGIN) && !is_own {
             return Err(Status::forbidden("this API is for kubectl at 127.0.0.1, not for browsers"));
         }
         match request.head.uri.path().trim_start_matches('/').split_once('/') {
@@ -83,6 +87,19 @@ impl<C: Cluster> Api<C> {
         let method = request.head.method.as_str();
         let unknown = || format!("Hopmesh does not support {method} /{path}");
         let Some((id, subresource)) = parse_path(path) else {
+            if let Some(kind) =
+                unsupported::KINDS.iter().find(|kind| split_path(path, kind.root, &kind.plural()).is_some())
+            {
+                // Clients look for an object before they create it, and after a failure they delete it.
+                let is_lookup = matches!(method, "GET" | "DELETE");
+                return Err(if is_lookup {
+                    Status::not_found(kind.message())
+                } else {
+                    Status::invalid(kind.message())
+                });
+            } else if (method, path) == ("POST", discovery::REVIEWS) {
+                return self.review(request.json()?).await;
+            }
             let document = discovery::document(path).filter(|_| method == "GET");
             return document.ok_or_else(|| Status::not_found(unknown()));
         };
@@ -98,28 +115,65 @@ impl<C: Cluster> Api<C> {
             ("GET", "scale") if is_scalable => Ok(http::json(&read::scale(&self.store.get(&id)?.object))),
             ("PUT" | "PATCH", "scale") if is_scalable => self.scale(&id, request).await,
             ("GET", "log") => attach::logs(&*self.cluster, self.store.get(&id)?.placed()?, request).await,
-            ("GET" | "POST", "exec") => {
-                attach::exec(&*self.cluster, self.store.get(&id)?.placed()?, request).await
+            ("GET" | "POST", "exec" | "attach") => {
+                let container = request.parameter("container");
+                let command = request.parameters("command").collect();
+                let target = match subresource {
+                    "exec" => Attach::Exec { container, command, terminal: request.flag("tty") },
+                    _ => Attach::Main { container },
+                };
+                attach::process(&*self.cluster, self.store.get(&id)?.placed()?, target, request).await
             }
-            (_, "attach") => Err(Status::unsupported("use `kubectl logs -f` or `kubectl exec` instead")),
+            ("GET" | "POST", "portforward") => {
+                forward::serve(self.cluster.clone(), self.store.get(&id)?.placed()?.clone(), request)
+            }
             (_, "eviction") => Err(Status::unsupported("use `hopmesh work drain` instead")),
-            (_, "portforward" | "proxy") => {
-                Err(Status::unsupported("connect to the pod's mesh address instead"))
-            }
+            (_, "proxy") => Err(Status::unsupported("use `kubectl port-forward`, or the pod's mesh address")),
             _ => Err(Status::unsupported(unknown())),
         }
     }
+
+    /// `kubectl auth can-i`. The holder of the secret may read all that this machine knows, and has its grants.
+    async fn review(&self, mut review: Value) -> Result<Response> {
+        let asked = review.at("spec.resourceAttributes");
+        let resource = Resource::ALL.into_iter().find(|resource| asked["resource"] == resource.plural());
+        let id = resource.map(|resource| Id::new(resource, asked["namespace"].text(), asked["name"].text()));
+        let is_reading =
+            matches!(asked["verb"].text(), "get" | "list" | "watch") && asked["subresource"].is_blank();
+        let is_allowed = match id {
+            Some(_) if is_reading => true,
+            Some(id) if let Ok(mut key) = id.key() => {
+                // The grant for a pod is that for its workload.
+                let source = self.store.get(&id).ok().and_then(|entry| entry.source.as_ref()?.key().ok());
+                if id.name.is_empty() {
+                    key.name.clear();
+                }
+                match self.cluster.check(&source.unwrap_or(key), None).await {
+                    Err(Error::Forbidden(_)) => false,
+                    checked => checked.map(|()| true)?,
+                }
+            }
+            Some(_) | None => false,
+        };
+        review.set("status.allowed", is_allowed);
+        Ok(http::json(&review))
+    }
 }
 
-/// Splits `GROUP/[namespaces/NAMESPACE/]PLURAL[/NAME[/SUBRESOURCE]]`.
 fn parse_path(path: &str) -> Option<(Id, &str)> {
     Resource::ALL.into_iter().find_map(|resource| {
-        let segments: Vec<_> = path.strip_prefix(&(resource.root() + "/"))?.split('/').collect();
-        let (namespace, rest) = match &segments[..] {
-            ["namespaces", namespace, rest @ ..] if !rest.is_empty() => (*namespace, rest),
-            rest => ("", rest),
-        };
-        let segment = |index| rest.get(index).copied().unwrap_or_default();
-        (segment(0) == resource.plural()).then(|| (Id::new(resource, namespace, segment(1)), segment(2)))
+        let [namespace, name, subresource] = split_path(path, &resource.root(), &resource.plural())?;
+        Some((Id::new(resource, namespace, name), subresource))
     })
+}
+
+/// Splits `ROOT/[namespaces/NAMESPACE/]PLURAL[/NAME[/SUBRESOURCE]]` into its three variable parts.
+fn split_path<'a>(path: &'a str, root: &str, plural: &str) -> Option<[&'a str; 3]> {
+    let segments: Vec<_> = path.strip_prefix(root)?.strip_prefix('/')?.split('/').collect();
+    let (namespace, rest) = match &segments[..] {
+        ["namespaces", namespace, rest @ ..] if !rest.is_empty() => (*namespace, rest),
+        rest => ("", rest),
+    };
+    let segment = |index| rest.get(index).copied().unwrap_or_default();
+    (segment(0) == plural).then(|| [namespace, segment(1), segment(2)])
 }

@@ -1,4 +1,4 @@
-//! `kubectl logs` and `kubectl exec`.
+//! `kubectl logs`, `exec` and `attach`.
 
 use futures_util::{Sink, SinkExt, StreamExt, stream};
 use hyper::header::{HeaderValue, SEC_WEBSOCKET_PROTOCOL};
@@ -17,8 +17,8 @@ use work_model::{Attach, Cluster, FRAME_MAX, Frame, Replica, Stream};
 use crate::http::{self, Request, Response, Result, Status};
 use crate::limits::{BODY_MAX, CLIENT_TIMEOUT};
 
-/// The first byte of each message is one of the channels below.
-const PROTOCOL: &str = "v5.channel.k8s.io";
+/// The first byte of each message is one of the channels below. Version 4, which the Python client uses, lacks [`CLOSE`].
+const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
 const STDIN: u8 = 0;
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
@@ -29,14 +29,16 @@ const CLOSE: u8 = 255;
 type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
 pub(crate) async fn logs(cluster: &impl Cluster, replica: &Replica, request: &Request) -> Result<Response> {
-    let unsupported = ["limitBytes", "previous", "sinceSeconds", "sinceTime", "timestamps"];
+    let unsupported = ["limitBytes", "previous", "sinceSeconds", "sinceTime"];
     if let Some(option) = unsupported.into_iter().find(|option| request.flag(option)) {
         return Err(Status::invalid(format!("Hopmesh does not support the log option {option}: use --tail")));
     }
     let container = request.parameter("container");
     let follow = request.flag("follow");
     let tail = request.number("tailLines")?;
-    let log = cluster.attach(replica, Attach::Logs { container, follow, tail, timestamps: false }).await?;
+    let log = cluster
+        .attach(replica, Attach::Logs { container, follow, tail, timestamps: request.flag("timestamps") })
+        .await?;
     let chunks = stream::unfold(log, async |mut log| match Frame::read(&mut log).await {
         Ok(Frame::Output(bytes) | Frame::Error(bytes)) => Some((bytes.into(), log)),
         _ => None,
@@ -44,23 +46,28 @@ pub(crate) async fn logs(cluster: &impl Cluster, replica: &Replica, request: &Re
     Ok(http::stream("text/plain", chunks))
 }
 
-pub(crate) async fn exec(cluster: &impl Cluster, replica: &Replica, request: &Request) -> Result<Response> {
-    let is_offered = request.header(SEC_WEBSOCKET_PROTOCOL).split(',').any(|name| name.trim() == PROTOCOL);
-    let Some(upgrade) = request.head.extensions.get::<OnUpgrade>().filter(|_| is_offered).cloned() else {
-        return Err(Status::invalid(format!(
-            "exec needs a WebSocket with {PROTOCOL}: use kubectl 1.30 or later"
-        )));
+/// Connects a WebSocket to a command or to the main process.
+pub(crate) async fn process(
+    cluster: &impl Cluster,
+    replica: &Replica,
+    target: Attach,
+    request: &Request,
+) -> Result<Response> {
+    let is_offered = |protocol: &&str| {
+        request.header(SEC_WEBSOCKET_PROTOCOL).split(',').any(|name| name.trim() == *protocol)
+    };
+    let upgrade = request.head.extensions.get::<OnUpgrade>().cloned();
+    let Some((upgrade, protocol)) = upgrade.zip(PROTOCOLS.into_iter().find(is_offered)) else {
+        return Err(Status::invalid("this request needs a WebSocket: use kubectl 1.30 or later"));
     };
     let head = hyper::Request::from_parts(request.head.clone(), ());
     let mut response =
         create_response_with_body(&head, || http::empty().into_body()).map_err(Status::invalid)?;
-    response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(PROTOCOL));
-    let container = request.parameter("container");
-    let command = request.parameters("command").collect();
-    let process =
-        cluster.attach(replica, Attach::Exec { container, command, terminal: request.flag("tty") }).await;
+    response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));
+    // A client that only watches the main process must not close its input.
+    let closes_input = !request.flag("stdin") && matches!(target, Attach::Exec { .. });
+    let process = cluster.attach(replica, target).await;
     let permit = request.permit.clone();
-    let has_input = request.flag("stdin");
     tokio::task::spawn_local(async move {
         let (_permit, Ok(connection)) = (permit, upgrade.await) else { return };
         let config =
@@ -68,7 +75,7 @@ pub(crate) async fn exec(cluster: &impl Cluster, replica: &Replica, request: &Re
         let mut socket = Socket::from_raw_socket(TokioIo::new(connection), Role::Server, Some(config)).await;
         // A failure is reported in the WebSocket. After a refused upgrade, kubectl would try SPDY and print that error.
         let status = match process {
-            Ok(process) => relay(&mut socket, process, has_input).await,
+            Ok(process) => relay(&mut socket, process, closes_input).await,
             Err(error) => Some(Status::from(error).to_json()),
         };
         if let Some(status) = status {
@@ -79,16 +86,17 @@ pub(crate) async fn exec(cluster: &impl Cluster, replica: &Replica, request: &Re
 }
 
 /// Returns the status of the command, or `None` if the client leaves first.
-async fn relay(socket: &mut Socket, process: Stream, has_input: bool) -> Option<Value> {
+async fn relay(socket: &mut Socket, process: Stream, closes_input: bool) -> Option<Value> {
     let (sink, mut messages) = socket.split();
     let (reader, mut writer) = tokio::io::split(process);
     // A write fails once the command has ended, but the command's last output must still be read.
     let input = async {
-        if !has_input {
+        if closes_input {
             let _ended = Frame::Input(Vec::new()).write(&mut writer).await;
         }
         while let Some(Ok(message)) = messages.next().await {
-            let Message::Binary(message) = message else { continue };
+            let message =
+                if message.is_binary() || message.is_text() { message.into_data() } else { continue };
             for frame in input_frames(&message) {
                 let _ended = frame.write(&mut writer).await;
             }

@@ -6,42 +6,70 @@ use serde_json::{Value, json};
 use work_model::Kind;
 
 use crate::http::{self, Response};
+use crate::json::Json;
 use crate::resource::Resource;
-use crate::schema;
+use crate::view::VERSION;
+use crate::{schema, unsupported};
+
+/// The path of `kubectl auth can-i`.
+pub(crate) const REVIEWS: &str = "apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 
 pub(crate) fn document(path: &str) -> Option<Response> {
-    let mut groups = BTreeMap::<String, Vec<Resource>>::new();
-    for resource in Resource::ALL {
-        groups.entry(resource.root()).or_default().push(resource);
-    }
-    let document = match path {
-        "version" => json!({"major": "1", "minor": "32", "gitVersion": "v1.32.0+hopmesh"}),
-        "api" => json!({"kind": "APIVersions", "versions": ["v1"]}),
-        "apis" => {
-            let named = groups.values().map(|members| members[0]).filter(|first| !first.group().is_empty());
-            json!({"apiVersion": "v1", "kind": "APIGroupList", "groups": named.map(group).collect::<Value>()})
-        }
+    let groups = groups();
+    let document = match path.trim_end_matches('/') {
+        // Clients require all these fields.
+        "version" => json!({
+            "major": "1", "minor": "32", "gitVersion": VERSION, "gitCommit": "", "gitTreeState": "", "buildDate": "",
+            "goVersion": "", "compiler": "", "platform": "",
+        }),
+        "api" => json!({"kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": []}),
+        "apis" => json!({"apiVersion": "v1", "kind": "APIGroupList", "groups": named_groups(groups.keys())}),
         // kubectl validates a `List` itself, against this protobuf message. An empty one accepts everything.
         "openapi/v2" => return Some(http::empty()),
         "openapi/v3" => {
             let link = |root| (root, json!({"serverRelativeURL": format!("/openapi/v3/{root}")}));
             json!({"paths": groups.keys().map(link).collect::<Value>()})
         }
-        _ if let Some(root) = path.strip_prefix("openapi/v3/") => openapi(groups.get(root)?),
-        root => {
-            let members = groups.get(root)?;
-            json!({
-                "apiVersion": "v1", "kind": "APIResourceList", "groupVersion": members[0].api_version(),
-                "resources": members.iter().copied().flat_map(with_subresources).collect::<Value>(),
-            })
-        }
+        _ if let Some(root) = path.strip_prefix("openapi/v3/") => openapi(root, groups.get(root)?),
+        root => json!({
+            "apiVersion": "v1", "kind": "APIResourceList", "resources": groups.get(root)?,
+            "groupVersion": root.split_once('/')?.1,
+        }),
     };
     Some(http::json(&document))
 }
 
-fn group(member: Resource) -> Value {
-    let version = json!({"groupVersion": member.api_version(), "version": "v1"});
-    json!({"name": member.group(), "versions": [version], "preferredVersion": version})
+/// The resources by the path of their API group.
+fn groups() -> BTreeMap<String, Vec<Value>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for resource in Resource::ALL {
+        groups.entry(resource.root()).or_default().extend(with_subresources(resource));
+    }
+    let bare = |kind: &str, plural: &str, is_namespaced: bool, verbs: &[&str]| json!({"name": plural, "singularName": kind.to_lowercase(), "kind": kind, "namespaced": is_namespaced, "verbs": verbs});
+    for one in &unsupported::KINDS {
+        groups.entry(one.root.into()).or_default().push(bare(
+            one.kind,
+            &one.plural(),
+            one.is_namespaced,
+            &[],
+        ));
+    }
+    let (root, plural) = REVIEWS.rsplit_once('/').expect("the path has slashes");
+    groups.insert(root.into(), vec![bare("SelfSubjectAccessReview", plural, false, &["create"])]);
+    groups
+}
+
+/// The groups other than the core group. The last version of each is preferred.
+fn named_groups<'a>(roots: impl Iterator<Item = &'a String>) -> Value {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (name, version) in roots.filter_map(|root| root.strip_prefix("apis/")?.split_once('/')) {
+        groups
+            .entry(name)
+            .or_default()
+            .push(json!({"groupVersion": format!("{name}/{version}"), "version": version}));
+    }
+    let group = |(name, versions): (_, Vec<_>)| json!({"name": name, "preferredVersion": versions.last(), "versions": versions});
+    groups.into_iter().map(group).collect()
 }
 
 fn with_subresources(resource: Resource) -> Vec<Value> {
@@ -59,7 +87,7 @@ fn with_subresources(resource: Resource) -> Vec<Value> {
     })];
     let subresource = |group: &str, kind: &str, verbs: &[&str]| {
         let name = format!("{}/{}", resource.plural(), kind.to_lowercase());
-        json!({"name": name, "namespaced": true, "group": group, "version": "v1", "kind": kind, "verbs": verbs})
+        json!({"name": name, "singularName": "", "namespaced": true, "group": group, "version": "v1", "kind": kind, "verbs": verbs})
     };
     if resource.is_scalable() {
         entries.push(subresource("autoscaling", "Scale", &["get", "patch", "update"]));
@@ -72,18 +100,21 @@ fn with_subresources(resource: Resource) -> Vec<Value> {
 }
 
 /// The parameter `fieldValidation` makes kubectl leave validation to the server. The schemas are for `kubectl explain`.
-fn openapi(members: &[Resource]) -> Value {
+fn openapi(root: &str, resources: &[Value]) -> Value {
     const KIND: &str = "x-kubernetes-group-version-kind";
+    let (group, version) = root.trim_start_matches("apis/").split_once('/').unwrap_or_default();
+    let group = if group == "api" { "" } else { group };
     let mut paths = json!({});
     let mut schemas = json!({});
-    for resource in members {
-        let kind = json!({"group": resource.group(), "version": "v1", "kind": resource.kind()});
-        let scope = if resource.is_namespaced() { "/namespaces/{namespace}" } else { "" };
+    for resource in resources.iter().filter(|resource| !resource["name"].text().contains('/')) {
+        let name = resource["kind"].text();
+        let kind = json!({"group": group, "version": version, "kind": name});
+        let scope = if resource["namespaced"] == true { "/namespaces/{namespace}" } else { "" };
         let parameter = json!({"name": "fieldValidation", "in": "query", "schema": {"type": "string"}});
-        paths[format!("/{}{scope}/{}/{{name}}", resource.root(), resource.plural())] =
+        paths[format!("/{root}{scope}/{}/{{name}}", resource["name"].text())] =
             json!({"patch": {"parameters": [parameter], "responses": {}, KIND: kind}});
-        schemas[resource.kind()] = schema::openapi(&resource.kind());
-        schemas[resource.kind()][KIND] = json!([kind]);
+        schemas[name] = schema::openapi(name);
+        schemas[name][KIND] = json!([kind]);
     }
     let info = json!({"title": "Hopmesh", "version": env!("CARGO_PKG_VERSION")});
     json!({"openapi": "3.0.0", "info": info, "paths": paths, "components": {"schemas": schemas}})

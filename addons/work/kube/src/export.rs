@@ -1,43 +1,43 @@
 //! Converts a manifest to a Kubernetes object without a status: the reverse of [`content`].
 
+mod pod;
+
 use data_encoding::BASE64;
 use json_patch::merge;
 use serde_json::{Value, json};
-use work_model::{Container, Content, Import, Key, Kind, Manifest, Port, Volume, Workload};
+use work_model::{Content, Key, Kind, Manifest, Mode, Port, ServiceOptions, Workload};
 
 use crate::content::{self, ETCD_MEMBERS, EXCLUSIVE, GRACE, TOPIC};
+use crate::defaults::normalise;
 use crate::json::Json;
 use crate::limits::GRACE_DEFAULT_S;
 use crate::resource::{Id, Resource};
-use crate::schema::{self, Warnings};
+use crate::{patch, schema};
 
 /// Returns the object that kubectl sent only if it matches the manifest's content. Otherwise a member could
 /// show one program and run another.
 pub(crate) fn object(key: &Key, Manifest { content, kubernetes }: &Manifest) -> (Id, Value) {
     let mut sent = kubernetes.as_ref().map(|state| state["object"].clone()).unwrap_or_default();
-    let is_single = matches!(content, Content::Workload(workload) if workload.replicas == 1);
-    let resource = match key.kind {
-        Kind::Workload if sent["kind"] == "StatefulSet" => Resource::StatefulSet,
-        Kind::Workload if sent["kind"] == "Pod" && is_single => Resource::Pod,
-        Kind::Workload => Resource::Deployment,
-        Kind::Service => Resource::Service,
-        Kind::ConfigMap => Resource::ConfigMap,
-        Kind::Secret => Resource::Secret,
-        Kind::Namespace | Kind::Claim => Resource::Namespace,
-        Kind::Node => Resource::Node,
-    };
-    let id = Id::from_key(resource, &key.name);
-    if schema::check(&sent, &resource.kind(), "", &mut Warnings::new()).is_err() {
+    let id = Id::from_key(resource(key.kind, content, sent["kind"].text()), &key.name);
+    if !schema::is_valid(&sent, &id.resource.kind()) {
         sent = json!({});
     }
-    if let (Content::Workload(workload), true) = (content, resource.is_scalable()) {
+    if let (Content::Workload(workload), true) = (content, id.resource.is_scalable()) {
         sent.set("spec.replicas", workload.replicas);
     }
-    if content::parse(&id, &sent, &mut Warnings::new()).ok().as_ref() != Some(content) {
-        overwrite(&mut sent, &id, content);
+    let sent = normalise(&id, sent);
+    let claimed = content::parse(&id, &sent).ok();
+    if claimed.as_ref() == Some(content) {
+        return (id, sent);
     }
-    let object = content::normalise(&id, sent);
-    (id, object)
+    let mut derived = sent.clone();
+    overwrite(&mut derived, &id, content);
+    let derived = normalise(&id, derived);
+    // The content may have settings that no object shows. Then it is enough that `sent` adds nothing false.
+    let is_true = claimed.zip(content::parse(&id, &derived).ok()).is_some_and(|(claimed, plain)| {
+        patch::rebase_content(content, &plain, &claimed).is_ok_and(|rebased| rebased == *content)
+    });
+    (id, if is_true { sent } else { derived })
 }
 
 /// Quantities, without those that are 0.
@@ -46,6 +46,24 @@ pub(crate) fn amounts(memory_bytes: u64, millicpus: u32) -> Value {
     let memory = format!("{}{}", memory_bytes >> (10 * power), ["", "Ki", "Mi", "Gi"][power]);
     let cpu = (f64::from(millicpus) / 1000.0).to_string();
     json!({"memory": (memory_bytes > 0).then_some(memory), "cpu": (millicpus > 0).then_some(cpu)}).compact()
+}
+
+/// `sent` is the kind that kubectl has sent.
+fn resource(kind: Kind, content: &Content, sent: &str) -> Resource {
+    let Content::Workload(workload) = content else {
+        let is_stored_as = |resource: &Resource| resource.definition().2 == Some(kind);
+        return Resource::ALL.into_iter().find(is_stored_as).expect("each kind has a resource");
+    };
+    match (&workload.mode, sent) {
+        (Mode::Replicated | Mode::Job(_), "Pod") if workload.replicas == 1 => Resource::Pod,
+        (Mode::Replicated, "StatefulSet") => Resource::StatefulSet,
+        (Mode::Replicated, "ReplicaSet") => Resource::ReplicaSet,
+        (Mode::Replicated, "ReplicationController") => Resource::ReplicationController,
+        (Mode::Replicated, _) => Resource::Deployment,
+        (Mode::Daemon, _) => Resource::DaemonSet,
+        (Mode::Job(_), _) => Resource::Job,
+        (Mode::Scheduled(..), _) => Resource::CronJob,
+    }
 }
 
 fn overwrite(object: &mut Value, id: &Id, content: &Content) {
@@ -58,19 +76,12 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
                 TOPIC: workload.template.topic,
             });
             merge(object, &json!({"metadata": {"annotations": annotations}}));
-            let mut spec = workload_spec(id, workload);
-            if id.resource == Resource::Pod {
-                spec = spec.at("template.spec").clone();
-            }
-            object.set("spec", spec);
+            object.set("spec", workload_spec(id, workload));
         }
-        Content::Service { selector, ports, .. } => {
-            let port = |(port, target): &(Port, u16)| {
-                let protocol = protocol(port);
-                json!({"port": port.number, "protocol": protocol, "targetPort": target})
-            };
-            let ports: Value = ports.iter().map(port).collect();
-            object.set("spec", json!({"selector": selector, "ports": ports}));
+        Content::Service { selector, ports, options } => {
+            let mut spec = service_spec(ports, options);
+            spec.set("selector", json!(selector));
+            object.set("spec", spec);
         }
         Content::Data(values) => {
             let mut data = json!({"data": null, "binaryData": null, "stringData": null});
@@ -92,71 +103,54 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
     }
 }
 
-fn workload_spec(id: &Id, Workload { replicas, template, selector, .. }: &Workload) -> Value {
-    let mut volumes = Vec::new();
-    let mut claims = Vec::new();
-    for volume in template.containers.iter().flat_map(|container| container.volumes.values()) {
-        let (list, item) = match volume.is_persistent {
-            true => (&mut claims, json!({"metadata": {"name": volume.name}})),
-            false => (&mut volumes, json!({"name": volume.name, "emptyDir": {}})),
-        };
-        if !list.contains(&item) {
-            list.push(item);
+fn workload_spec(id: &Id, workload: &Workload) -> Value {
+    let (template, claims) = pod::template(id, workload);
+    let labels = template.at("metadata.labels");
+    let job = |job: &work_model::Job| {
+        json!({
+            "template": template, "parallelism": job.parallelism, "backoffLimit": job.failures_max.min(i32::MAX as u32),
+            "activeDeadlineSeconds": job.deadline_s, "ttlSecondsAfterFinished": job.ttl_s,
+        })
+    };
+    match &workload.mode {
+        _ if id.resource == Resource::Pod => template["spec"].clone(),
+        Mode::Replicated => {
+            let is_plain = id.resource == Resource::ReplicationController;
+            let selector = if is_plain { labels.clone() } else { json!({"matchLabels": labels}) };
+            json!({"replicas": workload.replicas, "selector": selector, "template": template, "volumeClaimTemplates": claims})
         }
+        Mode::Daemon => json!({"selector": {"matchLabels": labels}, "template": template}),
+        Mode::Job(rules) => {
+            let mut spec = job(rules);
+            spec.set("completions", workload.replicas);
+            spec
+        }
+        Mode::Scheduled(rules, schedule) => json!({
+            "jobTemplate": {"spec": job(rules)}, "schedule": schedule.cron, "timeZone": schedule.time_zone,
+            "suspend": schedule.is_suspended, "concurrencyPolicy": format!("{:?}", schedule.concurrency),
+        }),
     }
-    let mut containers: Vec<_> = template.containers.iter().map(|one| container(one, &mut volumes)).collect();
-    if let (Some(container), Some(first)) = (containers.first_mut(), template.ports.first()) {
-        let port = |port: &Port| json!({"containerPort": port.number, "protocol": protocol(port)});
-        container.set("ports", template.ports.iter().map(port).collect::<Value>());
-        let probe =
-            template.health.strip_prefix("http:").map(|path| json!({"path": path, "port": first.number}));
-        container.set("readinessProbe.httpGet", probe);
-    }
-    let mut labels = template.labels.clone();
-    if labels.is_empty() {
-        // kubectl finds pods only by label.
-        labels.insert("app".into(), id.name.clone());
-    }
-    let template = json!({
-        "metadata": json!({"labels": labels, "annotations": template.annotations}).compact(),
-        "spec": json!({"containers": containers, "volumes": volumes, "nodeSelector": selector}).compact(),
-    });
-    json!({
-        "replicas": replicas, "selector": {"matchLabels": labels},
-        "template": template, "volumeClaimTemplates": claims,
-    })
-    .compact()
 }
 
-/// Converts a container, and adds the volumes for its imported files to `volumes`.
-fn container(container: &Container, volumes: &mut Vec<Value>) -> Value {
-    let mut variables: Vec<_> =
-        container.environment.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
-    let mount = |(path, volume): (&String, &Volume)| json!({"name": volume.name, "mountPath": path});
-    let mut mounts: Vec<_> = container.volumes.iter().map(mount).collect();
-    let mut sources = Vec::new();
-    for Import { from, key, to, is_optional } in &container.imports {
-        let (kind, name_field) =
-            if from.kind == Kind::Secret { ("secret", "secretName") } else { ("configMap", "name") };
-        let name = Id::from_key(Resource::Secret, &from.name).name;
-        let reference = json!({"name": name, "key": key, "optional": is_optional}).compact();
-        if to.starts_with('/') {
-            let volume = format!("import-{}", volumes.len());
-            volumes.push(json!({"name": volume, kind: {name_field: name, "optional": is_optional}}));
-            mounts.push(json!({"name": volume, "mountPath": to, "subPath": key}).compact());
-        } else if key.is_some() {
-            variables.push(json!({"name": to, "valueFrom": {format!("{kind}KeyRef"): reference}}));
-        } else {
-            sources.push(json!({"prefix": to, format!("{kind}Ref"): reference}).compact());
-        }
-    }
-    let container = json!({
-        "name": container.name, "image": container.image.as_ref().or(container.command.first()),
-        "command": container.command, "args": container.arguments, "workingDir": container.directory,
-        "env": variables, "envFrom": sources, "volumeMounts": mounts,
-        "resources": json!({"limits": amounts(container.memory_bytes, container.millicpus)}).compact(),
-    });
-    container.compact()
+fn service_spec(ports: &[(Port, u16)], options: &ServiceOptions) -> Value {
+    let port = |(index, (port, target)): (usize, &(Port, u16))| {
+        let details = options.ports.get(index).cloned().unwrap_or_default();
+        json!({
+            "name": details.name, "port": port.number, "protocol": protocol(port), "nodePort": details.node_port,
+            "targetPort": details.target_name.map_or(json!(target), Value::from),
+        })
+    };
+    let (kind, is_headless) = match options {
+        ServiceOptions { external_name: Some(_), .. } => ("ExternalName", false),
+        _ if options.ports.iter().any(|port| port.node_port.is_some()) => ("NodePort", false),
+        _ => ("ClusterIP", !options.has_cluster_address),
+    };
+    json!({
+        "type": kind, "clusterIP": is_headless.then_some("None"), "externalName": options.external_name,
+        "ports": ports.iter().enumerate().map(port).collect::<Value>(),
+        "publishNotReadyAddresses": options.includes_unready.then_some(true),
+        "sessionAffinity": options.has_affinity.then_some("ClientIP"),
+    })
 }
 
 fn protocol(port: &Port) -> &'static str {

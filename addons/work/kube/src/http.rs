@@ -41,7 +41,7 @@ impl Request {
     }
 
     pub(crate) fn flag(&self, name: &str) -> bool {
-        self.parameter(name).is_some_and(|value| value != "false" && value != "0")
+        self.parameter(name).is_some_and(|value| !value.eq_ignore_ascii_case("false") && value != "0")
     }
 
     pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>> {

@@ -7,6 +7,11 @@ use work_model::Labels;
 pub(crate) trait Json {
     fn at(&self, path: &str) -> &Value;
     fn text(&self) -> &str;
+    /// A string that is not empty.
+    fn word(&self) -> Option<&str>;
+    /// A number that fits Kubernetes' `int32`, and is not negative.
+    fn integer(&self) -> Option<u32>;
+    fn strings(&self) -> Vec<String>;
     fn items(&self) -> &[Value];
     fn fields(&self) -> impl Iterator<Item = (&String, &Value)>;
     fn labels(&self) -> Labels;
@@ -24,6 +29,18 @@ impl Json for Value {
 
     fn text(&self) -> &str {
         self.as_str().unwrap_or_default()
+    }
+
+    fn word(&self) -> Option<&str> {
+        self.as_str().filter(|text| !text.is_empty())
+    }
+
+    fn integer(&self) -> Option<u32> {
+        i32::try_from(self.as_u64()?).ok().map(i32::cast_unsigned)
+    }
+
+    fn strings(&self) -> Vec<String> {
+        self.items().iter().map(|item| item.text().to_owned()).collect()
     }
 
     fn items(&self) -> &[Value] {
@@ -62,6 +79,12 @@ impl Json for Value {
         }
         self
     }
+}
+
+/// The items of the list at a path.
+pub(crate) fn items_mut<'a>(object: &'a mut Value, path: &str) -> std::slice::IterMut<'a, Value> {
+    let list = path.split('.').try_fold(object, |value, name| value.get_mut(name));
+    list.and_then(Value::as_array_mut).map(|items| items.iter_mut()).unwrap_or_default()
 }
 
 /// The nesting depth of objects and lists.

@@ -1,29 +1,40 @@
-//! The part of the Kubernetes API that kubectl needs, on top of a [`Cluster`].
+//! The part of the Kubernetes API that kubectl, helm and k9s need, on top of a [`Cluster`].
 //!
 //! ```text
-//! api ─┬─ discovery
-//!      ├─ read ◀── store ◀── view, export ◀── Cluster::state
-//!      ├─ write ─▶ protobuf, patch ─▶ schema ─▶ content ─▶ Cluster::put
-//!      └─ attach ◀─▶ Cluster::attach
+//! api ─┬─ discovery, unsupported
+//!      ├─ read, table ◀── store ◀── view, export ◀── Cluster::state
+//!      ├─ write ─▶ protobuf, patch ─▶ defaults ─▶ schema, content ─▶ admission, history ─▶ Cluster::put
+//!      └─ attach, forward ◀─▶ Cluster::attach
 //! ```
 //!
 //! All persistent state is in the manifests, so every node gives the same answers. Only resource versions are
 //! local.
 
+mod admission;
 mod api;
 mod attach;
 mod content;
+mod defaults;
 mod discovery;
 mod export;
+mod forward;
+#[doc(hidden)]
+pub mod fuzz;
+mod history;
 mod http;
 mod json;
 mod limits;
 mod patch;
 mod protobuf;
 mod read;
+mod report;
 mod resource;
 mod schema;
+mod selector;
+mod spdy;
 mod store;
+mod table;
+mod unsupported;
 mod view;
 mod write;
 
@@ -32,6 +43,8 @@ use std::rc::Rc;
 use serde_json::json;
 use tokio::net::TcpListener;
 use work_model::Cluster;
+
+pub use crate::history::with_history;
 
 /// Answers requests whose path starts with `secret`, for ever. `listener` must be on the loopback interface.
 pub async fn serve(cluster: Rc<impl Cluster + 'static>, listener: TcpListener, secret: String) {
@@ -55,6 +68,10 @@ contexts:
 - name: {name}
   context:
     cluster: {name}
+    user: {name}
+users:
+- name: {name}
+  user: {{}}
 current-context: {name}
 "
     )

@@ -19,7 +19,23 @@ pub(crate) const HISTORY_MAX: usize = 1024;
 pub(crate) const MANAGERS_MAX: usize = 8;
 /// Nesting of a stored object. Other machines must be able to parse it, and `serde_json` stops at 128.
 pub(crate) const DEPTH_MAX: usize = 32;
-/// Bytes in the name of an object, as in a DNS label.
-pub(crate) const NAME_MAX: usize = 63;
+/// Bytes in the name of an object, as in Kubernetes. The agent allows less for most kinds.
+pub(crate) const NAME_MAX: usize = 253;
+/// Problems or warnings in one reply. Each warning is a header.
+pub(crate) const PROBLEMS_MAX: usize = 50;
+/// Earlier templates of a workload, as by default in Kubernetes.
+pub(crate) const REVISIONS_MAX: usize = 10;
+/// Bytes of those templates. Every host stores them with the manifest.
+pub(crate) const REVISIONS_BYTES_MAX: usize = 256 << 10;
+/// Seconds without progress after which a rollout counts as failed, as by default in Kubernetes.
+pub(crate) const PROGRESS_DEADLINE_S: u32 = 600;
+/// Seconds between SIGTERM and SIGKILL, as by default in Kubernetes.
+pub(crate) const STOP_GRACE_DEFAULT_S: u32 = 30;
+/// Connections of one `kubectl port-forward`. Each is a call to the pod's machine, which allows 256.
+pub(crate) const FORWARDS_MAX: usize = 64;
+/// Frames that wait in each direction of a forwarded connection.
+pub(crate) const FORWARD_QUEUE: usize = 4;
+/// Bytes of the headers of a SPDY stream. kubectl sends about 60.
+pub(crate) const STREAM_HEADERS_MAX: usize = 4096;
 /// Seconds for which a silent machine keeps its slots, as with `hopmesh work run`.
 pub(crate) const GRACE_DEFAULT_S: u32 = 60;

@@ -3,6 +3,7 @@
 use anyhow::{bail, ensure};
 use json_patch::merge;
 use serde_json::{Map, Value, json};
+use work_model::Content;
 
 use crate::http::{Result, Status};
 use crate::json::{Json, depth};
@@ -83,7 +84,8 @@ fn merge_lists(items: &[Value], patches: &[Value], field: &str) -> Value {
 /// The fields that identify an item of a list. A list without any is replaced as a whole.
 fn merge_keys(field: &str) -> &'static [&'static str] {
     match field {
-        "containers" | "env" | "imagePullSecrets" | "volumes" => &["name"],
+        "containers" | "env" | "imagePullSecrets" | "initContainers" | "volumes" => &["name"],
+        "hostAliases" => &["ip"],
         "ports" => &["containerPort", "port"],
         "topologySpreadConstraints" => &["topologyKey"],
         "volumeMounts" => &["mountPath"],
@@ -167,6 +169,11 @@ fn prune(live: &mut Value, previous: &Value, wanted: &[&Value], field: &str) -> 
 }
 
 /// Applies the difference between `old` and `new` to `base`.
+pub(crate) fn rebase_content(base: &Content, old: &Content, new: &Content) -> anyhow::Result<Content> {
+    Ok(serde_json::from_value(rebase(&json!(base), &json!(old), &json!(new), ""))?)
+}
+
+/// [`rebase_content`] for any part. `field` is the name under which it is stored.
 pub(crate) fn rebase(base: &Value, old: &Value, new: &Value, field: &str) -> Value {
     if old == new {
         base.clone()

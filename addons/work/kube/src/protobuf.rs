@@ -1,4 +1,4 @@
-//! Converts the protobuf bodies of `kubectl create` to JSON. The schema has no cycles, which bounds the recursion.
+//! Converts the protobuf bodies of clients in Go to JSON. The schema has no cycles, which bounds the recursion.
 
 use anyhow::{Context, Result, bail};
 use data_encoding::BASE64;
@@ -9,6 +9,10 @@ use crate::json::Json;
 use crate::schema;
 
 pub(crate) const MAGIC: &[u8] = b"k8s\0";
+/// Go encodes these fields even if they are 0 or false, and omits them from JSON then.
+const OMITTED_IF_ZERO: &str = "failureThreshold hostIPC hostNetwork hostPID hostPort initialDelaySeconds \
+    minReadySeconds nodePort paused periodSeconds publishNotReadyAddresses readOnly stdin stdinOnce \
+    successThreshold timeoutSeconds tty";
 const MALFORMED: &str = "the protobuf body is malformed";
 
 /// The value of a field. Kubernetes uses no other wire types.
@@ -30,21 +34,32 @@ pub(crate) fn decode(envelope: &[u8]) -> Result<Value> {
 
 fn message(bytes: &[u8], name: &str) -> Result<Value> {
     let mut object = json!({});
+    let fields = schema::numbered_fields(name);
     for (number, raw) in split(bytes)? {
-        let Some(field) = schema::fields(name).iter().find(|field| field.number == Some(number)) else {
+        let Some(field) = fields.iter().find(|field| field.number == Some(number)) else {
             // Go also encodes the fields that are not set.
             if matches!(raw, Raw::Number(0) | Raw::Bytes([])) {
                 continue;
             }
             bail!("Hopmesh does not support protobuf field {number} of {name}: use `kubectl apply`");
         };
+        if field.name == schema::INLINE {
+            json_patch::merge(&mut object, &value(raw, field.shape)?);
+            continue;
+        } else if raw == Raw::Number(0) && OMITTED_IF_ZERO.split(' ').any(|name| name == field.name) {
+            continue;
+        }
         let slot = &mut object[field.name];
         match (field.shape, raw) {
-            ("map" | "bytes", Raw::Bytes(entry)) => {
-                let (key, value) = pair(entry)?;
-                slot[text(key)?] =
-                    if field.shape == "map" { text(value)?.into() } else { BASE64.encode(value).into() };
+            ("map" | "amounts" | "bytes", Raw::Bytes(entry)) => {
+                let (key, content) = pair(entry)?;
+                slot[text(key)?] = match field.shape {
+                    "map" => text(content)?.into(),
+                    "amounts" => value(Raw::Bytes(content), "quantity")?,
+                    _ => BASE64.encode(content).into(),
+                };
             }
+            ("map" | "amounts" | "bytes", Raw::Number(_)) => bail!(MALFORMED),
             _ if let Some(shape) = field.shape.strip_prefix("[]") => match slot.as_array_mut() {
                 Some(items) => items.push(value(raw, shape)?),
                 None => *slot = json!([value(raw, shape)?]),
@@ -57,10 +72,11 @@ fn message(bytes: &[u8], name: &str) -> Result<Value> {
 
 fn value(raw: Raw<'_>, shape: &str) -> Result<Value> {
     match (shape, raw) {
-        // The status, which only the server sets.
-        ("any", _) => Ok(Value::Null),
-        ("integer", Raw::Number(number)) => Ok(number.cast_signed().into()),
-        ("scalar", Raw::Bytes(bytes)) => match split(bytes)?[..] {
+        ("any" | "ignored", _) => Ok(Value::Null),
+        ("integer" | "=0", Raw::Number(number)) => Ok(number.cast_signed().into()),
+        ("boolean" | "=false" | "=true", Raw::Number(number)) => Ok((number != 0).into()),
+        ("quantity", Raw::Bytes(bytes)) => Ok(text(pair(bytes)?.0)?.into()),
+        ("scalar" | "=1", Raw::Bytes(bytes)) => match split(bytes)?[..] {
             [(1, Raw::Number(0)), (2, number), ..] => value(number, "integer"),
             [(1, Raw::Number(1)), .., (3, name)] => value(name, "string"),
             _ => bail!(MALFORMED),

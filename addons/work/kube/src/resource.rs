@@ -18,28 +18,46 @@ const SEPARATOR: &str = "--";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Resource {
     ConfigMap,
+    ControllerRevision,
+    CronJob,
+    DaemonSet,
     Deployment,
     EndpointSlice,
     Event,
+    Job,
     Namespace,
     Node,
+    PersistentVolumeClaim,
     Pod,
+    PodDisruptionBudget,
+    ReplicaSet,
+    ReplicationController,
     Secret,
     Service,
+    ServiceAccount,
     StatefulSet,
 }
 
 impl Resource {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 19] = [
         Self::ConfigMap,
+        Self::ControllerRevision,
+        Self::CronJob,
+        Self::DaemonSet,
         Self::Deployment,
         Self::EndpointSlice,
         Self::Event,
+        Self::Job,
         Self::Namespace,
         Self::Node,
+        Self::PersistentVolumeClaim,
         Self::Pod,
+        Self::PodDisruptionBudget,
+        Self::ReplicaSet,
+        Self::ReplicationController,
         Self::Secret,
         Self::Service,
+        Self::ServiceAccount,
         Self::StatefulSet,
     ];
 
@@ -47,14 +65,23 @@ impl Resource {
     pub(crate) fn definition(self) -> (&'static str, Option<&'static str>, Option<Kind>) {
         match self {
             Self::ConfigMap => ("", Some("cm"), Some(Kind::ConfigMap)),
+            Self::ControllerRevision => ("apps", None, None),
+            Self::CronJob => ("batch", Some("cj"), Some(Kind::Workload)),
+            Self::DaemonSet => ("apps", Some("ds"), Some(Kind::Workload)),
             Self::Deployment => ("apps", Some("deploy"), Some(Kind::Workload)),
             Self::EndpointSlice => ("discovery.k8s.io", None, None),
             Self::Event => ("", Some("ev"), None),
+            Self::Job => ("batch", None, Some(Kind::Workload)),
             Self::Namespace => ("", Some("ns"), Some(Kind::Namespace)),
             Self::Node => ("", Some("no"), Some(Kind::Node)),
+            Self::PersistentVolumeClaim => ("", Some("pvc"), Some(Kind::Claim)),
             Self::Pod => ("", Some("po"), Some(Kind::Workload)),
+            Self::PodDisruptionBudget => ("policy", Some("pdb"), Some(Kind::Budget)),
+            Self::ReplicaSet => ("apps", Some("rs"), Some(Kind::Workload)),
+            Self::ReplicationController => ("", Some("rc"), Some(Kind::Workload)),
             Self::Secret => ("", None, Some(Kind::Secret)),
             Self::Service => ("", Some("svc"), Some(Kind::Service)),
+            Self::ServiceAccount => ("", Some("sa"), Some(Kind::Account)),
             Self::StatefulSet => ("apps", Some("sts"), Some(Kind::Workload)),
         }
     }
@@ -85,7 +112,17 @@ impl Resource {
     }
 
     pub(crate) fn is_scalable(self) -> bool {
-        matches!(self, Self::Deployment | Self::StatefulSet)
+        matches!(self, Self::Deployment | Self::ReplicaSet | Self::ReplicationController | Self::StatefulSet)
+    }
+
+    pub(crate) fn is_workload(self) -> bool {
+        self.definition().2 == Some(Kind::Workload)
+    }
+
+    /// The path of a field of the pod's template.
+    pub(crate) fn in_template(self, field: &str) -> String {
+        let prefix = if self == Self::CronJob { "spec.jobTemplate." } else { "" };
+        if self == Self::Pod { field.to_owned() } else { format!("{prefix}spec.template.{field}") }
     }
 }
 
@@ -120,6 +157,13 @@ impl Id {
             namespace => format!("{}{SEPARATOR}{namespace}", self.name),
         };
         Ok(Key { kind, name })
+    }
+
+    /// The key of another object in the same namespace.
+    pub(crate) fn sibling(&self, resource: Resource, name: &str) -> anyhow::Result<Key> {
+        let id = Self::new(resource, &self.namespace, name);
+        id.check_name()?;
+        id.key().map_err(|_| anyhow::anyhow!("{id} is not stored"))
     }
 
     /// Writes this address into an object.

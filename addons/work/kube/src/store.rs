@@ -3,9 +3,12 @@
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::time::Duration;
 
 use hyper::StatusCode;
+use serde_json::Value;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 use work_model::State;
 
 use crate::http::{Result, Status};
@@ -25,6 +28,11 @@ struct Cache {
     /// Versions are consecutive, and the last change has `version`.
     history: VecDeque<Change>,
     version: u64,
+    /// The status of each rollout, and the time at which it stalls without a change. The clock starts when this node
+    /// first sees that status.
+    rollouts: BTreeMap<Id, (Value, Instant)>,
+    /// The earliest of these times that had not passed at the last refresh.
+    next_stall: Option<Instant>,
 }
 
 #[derive(Clone)]
@@ -38,7 +46,8 @@ impl Store {
         state.mark_changed();
         // The current time in microseconds exceeds all versions of earlier runs.
         let version = sdk::unix_time().as_micros().try_into().unwrap_or_default();
-        Self(RefCell::new(Cache { state, entries: BTreeMap::new(), history: VecDeque::new(), version }))
+        let (entries, history, rollouts) = Default::default();
+        Self(RefCell::new(Cache { state, entries, history, version, rollouts, next_stall: None }))
     }
 
     pub(crate) fn get(&self, id: &Id) -> Result<Rc<Entry>> {
@@ -55,7 +64,11 @@ impl Store {
     pub(crate) async fn change_after(&self, version: u64) -> Result<Change> {
         while self.current().version == version {
             let mut state = self.0.borrow().state.clone();
-            state.changed().await.map_err(|_| Status::unavailable("the agent is stopping"))?;
+            let stall = self.0.borrow().next_stall;
+            tokio::select! {
+                changed = state.changed() => changed.map_err(|_| Status::unavailable("the agent is stopping"))?,
+                () = sleep_until(stall.unwrap_or_else(Instant::now)), if stall.is_some() => {}
+            }
         }
         let cache = self.current();
         let behind = cache.version.checked_sub(version).and_then(|count| usize::try_from(count).ok());
@@ -67,7 +80,9 @@ impl Store {
 
     fn current(&self) -> RefMut<'_, Cache> {
         let mut cache = self.0.borrow_mut();
-        if cache.state.has_changed().unwrap_or(false) {
+        if cache.state.has_changed().unwrap_or(false)
+            || cache.next_stall.is_some_and(|time| time <= Instant::now())
+        {
             cache.refresh();
         }
         cache
@@ -76,7 +91,8 @@ impl Store {
 
 impl Cache {
     fn refresh(&mut self) {
-        let entries = view::entries(&self.state.borrow_and_update());
+        let mut entries = view::entries(&self.state.borrow_and_update());
+        self.mark_stalled(&mut entries);
         let is_gone = |id: &Id, old: &mut Rc<Entry>| entries.get(id).is_none_or(|new| new.uid() != old.uid());
         for (_, old) in self.entries.extract_if(.., is_gone).collect::<Vec<_>>() {
             self.record(Change { old: Some(old), new: None });
@@ -91,6 +107,22 @@ impl Cache {
                 self.record(Change { old, new: Some(entry) });
             }
         }
+    }
+
+    fn mark_stalled(&mut self, entries: &mut BTreeMap<Id, Entry>) {
+        let now = Instant::now();
+        let mut earlier = std::mem::take(&mut self.rollouts);
+        for (id, Entry { object, .. }) in entries {
+            let Some(seconds) = view::progress_deadline_s(object) else { continue };
+            let unchanged = earlier.remove(id).filter(|(status, _)| *status == object["status"]);
+            let rollout = unchanged
+                .unwrap_or_else(|| (object["status"].clone(), now + Duration::from_secs(seconds.into())));
+            if rollout.1 <= now {
+                view::mark_stalled(object);
+            }
+            self.rollouts.insert(id.clone(), rollout);
+        }
+        self.next_stall = self.rollouts.values().map(|(_, time)| *time).filter(|time| *time > now).min();
     }
 
     fn record(&mut self, change: Change) {

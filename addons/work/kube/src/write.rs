@@ -1,22 +1,23 @@
 //! Create, replace, patch, scale and delete.
 //!
-//! `Manifest::kubernetes` holds `object`, as kubectl has sent it, and `managers` for server-side apply.
+//! `Manifest::kubernetes` holds `object`, as kubectl has sent it, `managers` for server-side apply, and the [`history`].
 
 use anyhow::ensure;
 use hyper::header::{CONTENT_TYPE, WARNING};
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
-use work_model::{Cluster, Content, Key, Manifest};
+use work_model::{Cluster, Content, Error, Key, Manifest};
 
 use crate::api::Api;
+use crate::defaults::{SERVER_FIELDS, normalise};
 use crate::http::{self, Request, Response, Result, Status};
 use crate::json::{Json, depth};
 use crate::limits::DEPTH_MAX;
 use crate::patch::{self, Managers};
+use crate::report::{Report, Warnings};
 use crate::resource::{DEFAULT_NAMESPACE, Id, Resource};
-use crate::schema::Warnings;
-use crate::view::{Entry, own_labels};
-use crate::{content, export, read};
+use crate::view::{self, Entry};
+use crate::{admission, content, export, history, read};
 
 impl<C: Cluster> Api<C> {
     pub(crate) async fn create(&self, mut id: Id, request: &Request) -> Result<Response> {
@@ -81,12 +82,16 @@ impl<C: Cluster> Api<C> {
         } else if request.flag("dryRun") || !options["dryRun"].is_blank() {
             return Ok(http::json(&entry.object));
         }
-        if entry.owner().is_some() {
+        if entry.source.is_some() && id.resource == Resource::Pod {
             drop(writing);
             self.restart(&entry).await?;
         } else {
-            let is_member =
-                |member: &Entry| is_namespace && member.id.namespace == id.name && member.owner().is_none();
+            require_own(&entry)?;
+            let is_member = |member: &Entry| {
+                let owners = member.object.at("metadata.ownerReferences").items();
+                let is_owned = !entry.is_implied() && owners.iter().any(|owner| owner["uid"] == *entry.uid());
+                member.source.is_none() && (is_owned || is_namespace && member.id.namespace == id.name)
+            };
             let (_, members) = self.store.list(is_member);
             let keys = members.iter().filter_map(|member| member.id.key().ok()).chain([key]);
             for key in keys.filter(|key| self.manifest(key).is_some()) {
@@ -112,39 +117,79 @@ impl<C: Cluster> Api<C> {
         &self,
         id: &Id,
         current: Option<&Entry>,
-        mut object: Value,
+        object: Value,
         managers: Managers,
         request: &Request,
     ) -> Result<(Value, Warnings)> {
         check_identity(id, &object)?;
         match current {
-            Some(current) => self.prepare_update(current, &mut object)?,
+            Some(current) => {
+                check_preconditions(current, &object["metadata"])?;
+                require_own(current)?;
+            }
             None => self.check_creation(id)?,
         }
         let key = id.key()?;
-        let mut object = content::normalise(id, object);
-        let mut warnings = Warnings::new();
-        let mut content = content::parse(id, &object, &mut warnings)?;
-        let previous = self.manifest(&key);
-        if let Some(previous) = &previous {
-            content = keep_other_settings(&key, previous, content, &mut warnings)?;
+        let mut report = Report::default();
+        let (mut object, content) = self.admit(id, &key, current, object, &mut report);
+        match self.cluster.check(&key, Some(&content)).await {
+            Err(Error::Invalid(problems)) => problems.lines().for_each(|problem| report.refuse(problem)),
+            checked => checked?,
         }
+        report.require(
+            depth(&object).max(depth(&json!(managers))) < DEPTH_MAX,
+            "the object is nested too deeply",
+        );
+        let warnings = report.finish()?;
         // The manifest's content already holds these values.
         ["data", "binaryData", "stringData"].into_iter().for_each(|field| object.set(field, ()));
-        let kubernetes = json!({"object": object, "managers": managers}).compact();
-        if depth(&kubernetes) > DEPTH_MAX {
-            return Err(Status::invalid("the object is nested too deeply"));
+        let kubernetes = Some(json!({"object": object, "managers": managers}).compact());
+        let previous = self.manifest(&key);
+        let manifest = history::with_history(&key, previous.as_ref(), Manifest { content, kubernetes });
+        if request.flag("dryRun") {
+            return Ok((preview(&key, &manifest, current), warnings));
+        } else if previous.as_ref() != Some(&manifest) {
+            self.cluster.put(&key, Some(manifest)).await?;
         }
-        let manifest = Manifest { content, kubernetes: Some(kubernetes) };
-        let object = if request.flag("dryRun") {
-            preview(&key, &manifest, current)
-        } else {
-            if previous.as_ref() != Some(&manifest) {
+        if id.resource == Resource::ServiceAccount {
+            let heirs = admission::heirs(id, &self.cluster.state().borrow());
+            for (key, manifest) in heirs {
                 self.cluster.put(&key, Some(manifest)).await?;
             }
-            self.store.get(id)?.object.clone()
-        };
-        Ok((object, warnings))
+        }
+        Ok((self.store.get(id)?.object.clone(), warnings))
+    }
+
+    /// Returns the object as it is stored, and its content.
+    fn admit(
+        &self,
+        id: &Id,
+        key: &Key,
+        current: Option<&Entry>,
+        mut sent: Value,
+        report: &mut Report,
+    ) -> (Value, Content) {
+        let state = self.cluster.state();
+        let state = state.borrow();
+        let shown = current.map_or(&Value::Null, |current| &current.object);
+        if let Some(current) = current {
+            admission::remove_derived(key, current, &mut sent, &state, report);
+        }
+        admission::remove_assigned(key, &mut sent);
+        let mut object = normalise(id, sent);
+        if id.resource == Resource::Service {
+            report.take(admission::allocate_node_ports(key, &mut object, shown, &state));
+        }
+        let mut content = content::convert(id, &object, report);
+        let previous = state.objects.get(key).map(|previous| &previous.manifest);
+        if let Some(previous) = previous {
+            content = admission::keep_hidden(key, previous, &object, content, report);
+        }
+        admission::inherit_pull_secrets(id, &object, &mut content, &state);
+        if let Some(previous) = previous {
+            admission::check_immutable(id, previous, shown, &content, report);
+        }
+        (object, content)
     }
 
     fn check_creation(&self, id: &Id) -> Result<()> {
@@ -154,7 +199,7 @@ impl<C: Cluster> Api<C> {
         } else if id.resource.is_namespaced() {
             self.store.get(&Id::new(Resource::Namespace, "", &id.namespace))?;
         }
-        // Deployments, StatefulSets and bare pods share one set of names.
+        // All kinds of workloads share one set of names.
         let key = id.key()?;
         let stored = self.manifest(&key).map(|manifest| export::object(&key, &manifest).0);
         match stored.or(self.store.get(id).ok().map(|_| id.clone())) {
@@ -163,35 +208,6 @@ impl<C: Cluster> Api<C> {
             }
             None => Ok(()),
         }
-    }
-
-    /// Checks that an object may change, and removes the fields that the view has added to it.
-    fn prepare_update(&self, current: &Entry, object: &mut Value) -> Result<()> {
-        check_preconditions(current, &object["metadata"])?;
-        if let Some(owner) = current.owner() {
-            let id = &current.id;
-            return Err(Status::unsupported(format!(
-                "{id} is a replica: change the template of {owner} instead"
-            )));
-        }
-        if object.at("spec.nodeName") == current.object.at("spec.nodeName") {
-            object.set("spec.nodeName", ());
-        }
-        if current.id.resource == Resource::Node {
-            let state = self.cluster.state();
-            let mut labels = object.at("metadata.labels").labels();
-            let state = state.borrow();
-            let machines = state.machines.iter().filter(|machine| machine.name == current.id.name);
-            for (key, value) in machines.flat_map(|machine| own_labels(machine, &state)) {
-                if labels.remove(&key) != Some(value) {
-                    return Err(Status::invalid(format!(
-                        "the machine sets the label {key} itself: see `hopmesh work offer`"
-                    )));
-                }
-            }
-            object.set("metadata.labels", json!(labels));
-        }
-        Ok(())
     }
 
     fn manifest(&self, key: &Key) -> Option<Manifest> {
@@ -227,8 +243,7 @@ fn edit(object: Value, request: &Request) -> Result<Value> {
 fn with_encoded_strings(id: &Id, mut applied: Value) -> anyhow::Result<Value> {
     check_identity(id, &applied)?;
     if id.resource == Resource::Secret
-        && let Content::Data(values) =
-            content::parse(id, &content::normalise(id, applied.clone()), &mut Warnings::new())?
+        && let Content::Data(values) = content::parse(id, &normalise(id, applied.clone()))?
     {
         applied.set("stringData", ());
         applied.set("data", json!(values));
@@ -256,30 +271,22 @@ fn check_preconditions(current: &Entry, expected: &Value) -> Result<()> {
     Err(Status::conflict(format!("{id} has been modified: apply your changes to the latest version")))
 }
 
-/// Keeps the settings that the Kubernetes object does not show, and drops the warnings that are not new.
-fn keep_other_settings(
-    key: &Key,
-    previous: &Manifest,
-    new: Content,
-    warnings: &mut Warnings,
-) -> Result<Content> {
-    let (id, shown) = export::object(key, previous);
-    let mut known = Warnings::new();
-    let Ok(old) = content::parse(&id, &shown, &mut known) else { return Ok(new) };
-    warnings.retain(|warning| !known.contains(warning));
-    // Uncordoning also ends a drain.
-    if matches!(new, Content::Node { is_cordoned: false, .. }) {
-        return Ok(new);
-    }
-    serde_json::from_value(patch::rebase(&json!(previous.content), &json!(old), &json!(new), ""))
-        .map_err(Status::invalid)
+fn require_own(Entry { id, source, .. }: &Entry) -> Result<()> {
+    let refusal = |source| Status::unsupported(format!("{id} belongs to {source}: change that instead"));
+    source.as_ref().map(refusal).map_or(Ok(()), Err)
 }
 
 /// The result of a dry run. It keeps the server's fields, so that `kubectl diff` shows only the change.
 fn preview(key: &Key, manifest: &Manifest, current: Option<&Entry>) -> Value {
     let (_, mut object) = export::object(key, manifest);
-    for path in content::SERVER_FIELDS.into_iter().chain(["spec.nodeName"]) {
-        object.set(path, current.map(|current| current.object.at(path).clone()));
+    let shown = current.map_or(&Value::Null, |current| &current.object);
+    SERVER_FIELDS.into_iter().for_each(|path| object.set(path, shown.at(path).clone()));
+    if object.at("spec.nodeName").is_blank() {
+        object.set("spec.nodeName", shown.at("spec.nodeName").clone());
     }
+    if let Some(revision) = shown.at("metadata.annotations").get(view::REVISION) {
+        json_patch::merge(&mut object, &json!({"metadata": {"annotations": {view::REVISION: revision}}}));
+    }
+    view::add_addresses(&mut object, key, &manifest.content);
     object
 }

@@ -1,7 +1,9 @@
 //! The cases that are hard to produce with kubectl. `netns-tests/tests/work/kubectl.rs` has the others.
 #![cfg(test)]
 
+mod content;
 mod memory;
+mod status;
 
 use memory::{key, with_cluster};
 use serde_json::{Value, json};
@@ -42,6 +44,7 @@ async fn rejects_wrong_secrets_browsers_and_large_bodies() {
             ("secreT/version", "Host: localhost", 0, 403),
             ("secret/version", "Host: localhost.example", 0, 403),
             ("secret/version", "Host: localhost\r\nOrigin: null", 0, 403),
+            ("secret/version", "Host: localhost:1\r\nOrigin: http://localhost:2", 0, 403),
             ("secret/version", "Host: localhost", (1 << 20) + 1, 413),
         ] {
             assert_eq!(
@@ -179,16 +182,17 @@ async fn rejects_unsupported_fields() {
     with_cluster(async |cluster| {
         let created = cluster.ok("POST", DEPLOYMENTS, deployment(json!({}))).await;
         for patch in [
-            with_pod(json!({"initContainers": [{"name": "migrate"}]})),
-            with_pod(json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "v"}}]})),
             with_pod(json!({"volumes": [{"name": "v", "hostPath": {"path": "/"}}]})),
-            with_pod(json!({"hostUsers": false})),
-            with_container(json!({"securityContext": {"runAsNonRoot": true}})),
+            with_pod(json!({"hostPID": true})),
+            with_pod(json!({"restartPolicy": "Never"})),
+            with_pod(json!({"securityContext": {"seccompProfile": {"type": "Unconfined"}}})),
+            with_container(json!({"securityContext": {"privileged": true}})),
             with_container(json!({"resources": {"limits": {"memory": "1GB"}}})),
-            with_container(json!({"args": ["$(A)"], "env": [{"name": "A"}]})),
+            with_container(json!({"resources": {"limits": {"nvidia.com/gpu": 1}}})),
+            with_container(json!({"livenessProbe": {"httpGet": {"port": "missing"}}})),
             with_container(json!({"args": [1]})),
             with_container(json!({"envFrom": [{"secretRef": {"name": "password--other"}}]})),
-            json!({"spec": {"strategy": {"type": "Recreate"}}}),
+            json!({"spec": {"paused": true}}),
             json!({"spec": {"replicas": -1}}),
             json!({"metadata": {"annotations": {"hopmesh/exclusiv": "true"}}}),
             json!({"metadata": {"name": "other"}}),

@@ -81,6 +81,10 @@ impl Cluster for Memory {
         self.state.subscribe()
     }
 
+    async fn check(&self, _: &Key, _: Option<&Content>) -> Result<(), Error> {
+        Ok(())
+    }
+
     async fn put(&self, key: &Key, manifest: Option<Manifest>) -> Result<(), Error> {
         tokio::task::yield_now().await;
         self.state.send_modify(|state| {

@@ -1,0 +1,161 @@
+//! The rules for a change that depend on the object's previous version, or on other objects.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+use work_model::{Content, Key, Kind, Manifest, NODE_PORTS, State, cluster_address};
+
+use crate::json::{Json, items_mut};
+use crate::report::Report;
+use crate::resource::{Id, Resource};
+use crate::view::{Entry, REVISION, own_labels};
+use crate::{content, export, history, patch};
+
+/// Removes the fields that the view has added to an object.
+pub(crate) fn remove_derived(
+    key: &Key,
+    current: &Entry,
+    object: &mut Value,
+    state: &State,
+    report: &mut Report,
+) {
+    let stored =
+        state.objects.get(key).map(|stored| export::object(key, &stored.manifest).1).unwrap_or_default();
+    if object.at("spec.nodeName") == current.object.at("spec.nodeName") {
+        object.set("spec.nodeName", stored.at("spec.nodeName").clone());
+    }
+    if current.id.resource == Resource::Node {
+        let mut labels = object.at("metadata.labels").labels();
+        let machines = state.machines.iter().filter(|machine| machine.name == current.id.name);
+        for (key, value) in machines.flat_map(|machine| own_labels(machine, state)) {
+            let is_kept = labels.remove(&key) == Some(value);
+            report.require(
+                is_kept,
+                format_args!("the machine sets the label {key} itself: see `hopmesh work offer`"),
+            );
+        }
+        object.set("metadata.labels", json!(labels));
+    }
+}
+
+/// Removes the values that an exported object carries, and that the server sets again.
+pub(crate) fn remove_assigned(key: &Key, object: &mut Value) {
+    if let Some(annotations) = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        annotations.remove(REVISION);
+    }
+    if key.kind == Kind::Service && *object.at("spec.clusterIP") == cluster_address(&key.name).to_string() {
+        object.set("spec.clusterIP", ());
+    }
+}
+
+/// Gives each port of a service its earlier node port, or else a free one.
+pub(crate) fn allocate_node_ports(
+    key: &Key,
+    service: &mut Value,
+    current: &Value,
+    state: &State,
+) -> Result<()> {
+    let is_needed = content::has_node_ports(&service["spec"]);
+    let number = |port: &Value| u16::try_from(port["nodePort"].integer()?).ok().filter(|number| *number > 0);
+    let others = state.objects.iter().filter(|(other, _)| *other != key);
+    let mut taken: BTreeSet<_> = others.flat_map(|(_, other)| node_ports(&other.manifest.content)).collect();
+    taken.extend(service.at("spec.ports").items().iter().filter_map(number));
+    // Two machines may allocate at the same time, so each name starts its search elsewhere.
+    let start = cluster_address(&key.name).to_bits() as usize % NODE_PORTS.len();
+    for port in items_mut(service, "spec.ports") {
+        let earlier =
+            current.at("spec.ports").items().iter().find(|old| old["name"] == port["name"]).and_then(number);
+        if !is_needed && number(port) == earlier {
+            port.set("nodePort", ());
+        } else if is_needed && number(port).is_none() {
+            let candidates = NODE_PORTS.cycle().skip(start).take(NODE_PORTS.len());
+            let free = earlier.into_iter().chain(candidates).find(|candidate| taken.insert(*candidate));
+            port.set("nodePort", free.context("all node ports are taken: delete a service")?);
+        }
+    }
+    Ok(())
+}
+
+/// Refuses the changes that Kubernetes refuses, and on which Hopmesh could not act.
+pub(crate) fn check_immutable(
+    id: &Id,
+    previous: &Manifest,
+    current: &Value,
+    content: &Content,
+    report: &mut Report,
+) {
+    let is_changed = match (&previous.content, content) {
+        (Content::Workload(old), Content::Workload(new)) => {
+            id.resource == Resource::Job && old.template != new.template
+        }
+        (old, new) => current["immutable"] == true && old != new,
+    };
+    report.require(!is_changed, format_args!("{id} is immutable: delete it, and create it again"));
+}
+
+/// Keeps the settings that the Kubernetes object does not show, and drops the warnings that are not new.
+pub(crate) fn keep_hidden(
+    key: &Key,
+    previous: &Manifest,
+    object: &Value,
+    new: Content,
+    report: &mut Report,
+) -> Content {
+    let (id, shown) = export::object(key, previous);
+    let mut earlier = Report::default();
+    let old = content::convert(&id, &shown, &mut earlier);
+    let Ok(known) = earlier.finish() else { return new };
+    report.warnings.retain(|warning| !known.contains(warning));
+    // Uncordoning also ends a drain.
+    if matches!(new, Content::Node { is_cordoned: false, .. } | Content::Service { .. }) {
+        return new;
+    }
+    let mut kept =
+        report.take(patch::rebase_content(&previous.content, &old, &new)).unwrap_or_else(|| new.clone());
+    if let (Content::Workload(kept), Content::Workload(old), Content::Workload(new)) = (&mut kept, &old, &new)
+    {
+        // The health check of `hopmesh work run` is shown as this probe.
+        let probes =
+            [old, new].map(|workload| workload.template.containers.first().map(|one| &one.readiness));
+        if probes[0] != probes[1] {
+            kept.template.health.clear();
+        }
+        kept.template.annotations.remove(content::FILES);
+        history::restore_files(&id, object, previous, kept);
+    }
+    kept
+}
+
+/// Gives a workload that has no pull secrets of its own those of its service account.
+pub(crate) fn inherit_pull_secrets(id: &Id, object: &Value, content: &mut Content, state: &State) {
+    let Content::Workload(workload) = content else { return };
+    let spec = object.at(&id.resource.in_template("spec"));
+    let key = id.sibling(Resource::ServiceAccount, content::account(spec)).ok();
+    let account = key.and_then(|key| Some(export::object(&key, &state.objects.get(&key)?.manifest).1));
+    if let Some(account) = account.filter(|_| spec["imagePullSecrets"].is_blank()) {
+        workload.template.pull_secrets = content::pull_secrets(id, &account).unwrap_or_default();
+    }
+}
+
+/// The workloads whose pull secrets change with a service account, with their new manifests. kubectl may have created
+/// them first, because it applies files in alphabetical order.
+pub(crate) fn heirs(account: &Id, state: &State) -> Vec<(Key, Manifest)> {
+    let mut heirs = Vec::new();
+    for (key, stored) in &state.objects {
+        let mut manifest = stored.manifest.clone();
+        let is_from_kubectl = manifest.kubernetes.as_ref().is_some_and(|state| !state["object"].is_null());
+        let (id, object) = export::object(key, &manifest);
+        let name = content::account(object.at(&id.resource.in_template("spec")));
+        if is_from_kubectl && id.namespace == account.namespace && name == account.name {
+            inherit_pull_secrets(&id, &object, &mut manifest.content, state);
+            heirs.extend((manifest != stored.manifest).then(|| (key.clone(), manifest)));
+        }
+    }
+    heirs
+}
+
+fn node_ports(content: &Content) -> Vec<u16> {
+    let Content::Service { options, .. } = content else { return Vec::new() };
+    options.ports.iter().filter_map(|port| port.node_port).collect()
+}

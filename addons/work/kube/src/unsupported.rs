@@ -1,0 +1,82 @@
+//! What Hopmesh lacks, with the alternatives.
+//!
+//! Discovery lists these kinds. Otherwise kubectl and helm would stop before their request, and blame a missing CRD.
+
+/// A kind of object that cannot be created.
+pub(crate) struct Unsupported {
+    /// The URL path of its API group.
+    pub(crate) root: &'static str,
+    pub(crate) kind: &'static str,
+    pub(crate) is_namespaced: bool,
+    alternative: &'static str,
+}
+
+const INGRESS: &str = "use the Service's name on the mesh, a NodePort, or `hopmesh share`";
+const SCALER: &str = "set spec.replicas, or use `kubectl scale`";
+const ROLES: &str = "pods cannot call the Kubernetes API, so omit it (in most charts, rbac.create=false); \
+                     `hopmesh policy edit` sets the rights of machines";
+const POLICY: &str = "omit it, and write rules for work:NAME with `hopmesh policy edit`";
+const STORAGE: &str = "a PersistentVolumeClaim alone gets a directory on a machine";
+const QUOTA: &str = "set resources on the containers, and limit machines with `hopmesh work offer`";
+const OPERATOR: &str = "operators cannot run here, so deploy the workloads that they would create";
+const RBAC: &str = "apis/rbac.authorization.k8s.io/v1";
+const ADMISSION: &str = "apis/admissionregistration.k8s.io/v1";
+const NETWORKING: &str = "apis/networking.k8s.io/v1";
+
+pub(crate) static KINDS: [Unsupported; 20] = [
+    namespaced("api/v1", "Endpoints", "use a Service with a selector, or of the type ExternalName"),
+    namespaced("api/v1", "LimitRange", QUOTA),
+    global("api/v1", "PersistentVolume", STORAGE),
+    namespaced("api/v1", "ResourceQuota", QUOTA),
+    global(ADMISSION, "MutatingWebhookConfiguration", OPERATOR),
+    global(ADMISSION, "ValidatingWebhookConfiguration", OPERATOR),
+    global("apis/apiextensions.k8s.io/v1", "CustomResourceDefinition", OPERATOR),
+    global("apis/apiregistration.k8s.io/v1", "APIService", OPERATOR),
+    namespaced("apis/autoscaling/v1", "HorizontalPodAutoscaler", SCALER),
+    namespaced("apis/autoscaling/v2", "HorizontalPodAutoscaler", SCALER),
+    namespaced(NETWORKING, "Ingress", INGRESS),
+    global(NETWORKING, "IngressClass", INGRESS),
+    namespaced(NETWORKING, "NetworkPolicy", POLICY),
+    global(RBAC, "ClusterRole", ROLES),
+    global(RBAC, "ClusterRoleBinding", ROLES),
+    namespaced(RBAC, "Role", ROLES),
+    namespaced(RBAC, "RoleBinding", ROLES),
+    global("apis/scheduling.k8s.io/v1", "PriorityClass", "omit it, because no pod displaces another"),
+    global("apis/storage.k8s.io/v1", "CSIDriver", STORAGE),
+    global("apis/storage.k8s.io/v1", "StorageClass", STORAGE),
+];
+
+impl Unsupported {
+    pub(crate) fn plural(&self) -> String {
+        let name = self.kind.to_lowercase();
+        match name.strip_suffix('y') {
+            None if name.ends_with("ss") => name + "es",
+            None if name.ends_with('s') => name,
+            Some(stem) => format!("{stem}ies"),
+            None => name + "s",
+        }
+    }
+
+    pub(crate) fn message(&self) -> String {
+        format!("Hopmesh does not support the kind {}: {}", self.kind, self.alternative)
+    }
+}
+
+/// The advice for a field that is refused.
+pub(crate) fn alternative(path: &str) -> &'static str {
+    match path.rsplit('.').next().unwrap_or_default() {
+        "hostPath" | "nfs" | "csi" | "ephemeral" => "use a PersistentVolumeClaim or an emptyDir",
+        "hostPort" | "hostNetwork" | "externalIPs" | "loadBalancerIP" => INGRESS,
+        "privileged" | "hostPID" | "hostIPC" => "run such a program as a service of the machine",
+        "serviceAccountToken" => "pods cannot call the Kubernetes API",
+        _ => "see `kubectl explain`",
+    }
+}
+
+const fn namespaced(root: &'static str, kind: &'static str, alternative: &'static str) -> Unsupported {
+    Unsupported { root, kind, is_namespaced: true, alternative }
+}
+
+const fn global(root: &'static str, kind: &'static str, alternative: &'static str) -> Unsupported {
+    Unsupported { root, kind, is_namespaced: false, alternative }
+}
