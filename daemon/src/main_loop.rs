@@ -206,6 +206,9 @@ impl Daemon {
             if self.vwires.needs_guest_network() {
                 self.vwires.review_guests(grpc::guest_network(&self.driver), &mut self.driver.node);
             }
+            if let Some(guests) = self.vwires.internet_access() {
+                self.driver.set_internet_access(&guests);
+            }
             self.vwires.review(&mut self.driver.node, clock::now());
             if self.vwires.len() == ends {
                 return;

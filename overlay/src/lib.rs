@@ -58,6 +58,7 @@ pub use node::{Certificate, CertificateError, SavedCertificates};
 pub use node::{GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;
+pub use registry::limits::GUEST_ANSWER_TTL_S_MAX;
 pub use registry::zone::{Instance, Zone, ZoneNode, ZoneService};
 pub use registry::zone_change::{ZoneChange, changes};
 pub use registry::{Sequence, ZoneGuest};

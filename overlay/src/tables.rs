@@ -306,6 +306,18 @@ impl Tables {
         self.routes.port(address)
     }
 
+    /// Whether an address is on the internet, and neither in the mesh nor in one of its subnets.
+    #[must_use]
+    pub fn is_internet(&self, address: IpAddr) -> bool {
+        self.routes.is_outside(address) && !self.routes.served.iter().any(|prefix| prefix.contains(&address))
+    }
+
+    /// Whether our exit carries the address family of this address.
+    #[must_use]
+    pub fn uses_exit(&self, address: IpAddr) -> bool {
+        self.routes.exit.of(address).is_some()
+    }
+
     /// Number of slots for sessions, used or free: the highest number of simultaneous sessions and handshakes so far.
     #[must_use]
     pub fn session_slots(&self) -> usize {

@@ -54,6 +54,8 @@ pub const SEQUENCE_LIFE: Duration = Duration::from_secs(TTL_S_MAX as u64);
 /// Maximum TTL in seconds of an answer about an instance, so that withdrawn and unhealthy instances soon disappear from
 /// the caches of programs and resolvers.
 pub const ANSWER_TTL_S_MAX: u32 = 5;
+/// The same for an instance on a guest. Its host is silent 15 s after a failure, and the address must be gone within 20 s.
+pub const GUEST_ANSWER_TTL_S_MAX: u32 = 3;
 
 /// Maximum number of records of a kind, including ended leases that are still remembered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

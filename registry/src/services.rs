@@ -27,6 +27,7 @@ pub struct Services {
     count: usize,
     chosen: SelectedInstances,
     reservations: Reservations,
+    silent_hosts: BTreeSet<NodeId>,
 }
 
 /// The instance in use for each service. It stays first as long as it is healthy.
@@ -113,6 +114,11 @@ impl Services {
     /// Replaces the reserved names. Returns whether they have changed.
     pub fn handle_reservations(&mut self, reservations: Reservations) -> bool {
         std::mem::replace(&mut self.reservations, reservations) != self.reservations
+    }
+
+    /// Replaces [`Zone::silent_hosts`](crate::Zone::silent_hosts). Returns whether they have changed.
+    pub fn handle_silent_hosts(&mut self, hosts: BTreeSet<NodeId>) -> bool {
+        std::mem::replace(&mut self.silent_hosts, hosts) != self.silent_hosts
     }
 
     /// The reserved names.

@@ -24,6 +24,8 @@ pub struct Zone {
     pub former_names: BTreeMap<Name, Name>,
     /// Members without IPv6, whose IPv6 addresses are never returned.
     pub ipv4_only: BTreeSet<NodeId>,
+    /// Hosts of workloads that no longer renew their lease. The instances on their guests are unhealthy.
+    pub silent_hosts: BTreeSet<NodeId>,
     /// Members by name. If two members have the same name, this is the one that owns it.
     pub nodes: BTreeMap<Name, ZoneNode>,
     /// Services by name, in all versions.
@@ -119,6 +121,7 @@ impl Zone {
             serial: 1,
             former_names: BTreeMap::new(),
             ipv4_only: BTreeSet::new(),
+            silent_hosts: BTreeSet::new(),
             nodes: BTreeMap::new(),
             services: BTreeMap::new(),
             guests: BTreeMap::new(),

@@ -19,6 +19,7 @@ use wire::service::Protocol;
 use super::domain::Domain;
 
 pub(super) use answer::Answer;
+pub(super) use outside::Search;
 pub use outside::is_answerable;
 
 /// A zone that is ready to answer queries.

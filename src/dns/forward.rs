@@ -49,6 +49,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ipnet::IpNet;
 use platform::{clock, resolver};
 
+use super::cluster::ClusterNames;
 use super::counters::Counters;
 use super::limits::UPSTREAM_TIMEOUT;
 use super::message::{HEADER_LENGTH, Request};
@@ -68,6 +69,8 @@ pub struct Forwarding(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     permitted: ArcSwap<Vec<IpNet>>,
+    /// Permitted guests whose queries go only to the name servers of single domains.
+    offline: ArcSwap<Vec<IpAddr>>,
     /// The prefixes of this machine's containers.
     containers: ArcSwap<Vec<IpNet>>,
     /// The addresses that we listen on.
@@ -76,6 +79,10 @@ struct Inner {
     exit: ArcSwapOption<Vec<SocketAddr>>,
     /// The admins' entries that apply.
     rules: ArcSwap<Rules>,
+    /// The addresses of this machine's replicas.
+    replicas: ArcSwap<BTreeSet<IpAddr>>,
+    /// The names that only they see.
+    cluster_names: ArcSwap<ClusterNames>,
     /// Whether this machine sends us its queries for all names.
     serves_host: AtomicBool,
     /// Whether the firewall keeps this machine's queries for mesh names from other servers.
@@ -95,10 +102,13 @@ impl Forwarding {
     fn new(network: Network, fixed_upstreams: Option<Vec<SocketAddr>>, timeout: Duration) -> Self {
         Self(Arc::new(Inner {
             permitted: ArcSwap::default(),
+            offline: ArcSwap::default(),
             containers: ArcSwap::default(),
             own: ArcSwap::default(),
             exit: ArcSwapOption::empty(),
             rules: ArcSwap::default(),
+            replicas: ArcSwap::default(),
+            cluster_names: ArcSwap::default(),
             serves_host: AtomicBool::new(false),
             confines_names: AtomicBool::new(false),
             fixed_upstreams,
@@ -111,6 +121,15 @@ impl Forwarding {
     /// addresses only if the prefix itself is a loopback one.
     pub fn permit(&self, prefixes: &[IpNet]) {
         self.0.permitted.store(Arc::new(prefixes.to_vec()));
+    }
+
+    /// Replaces the guests that must not reach the internet, not even with a query.
+    pub(crate) fn set_offline(&self, guests: Vec<IpAddr>) {
+        self.0.offline.store(Arc::new(guests));
+    }
+
+    pub(super) fn is_offline(&self, source: IpAddr) -> bool {
+        self.0.offline.load().contains(&source)
     }
 
     /// Replaces the prefixes of this machine's containers.
@@ -150,6 +169,25 @@ impl Forwarding {
 
     pub(super) fn rules(&self) -> Arc<Rules> {
         self.0.rules.load_full()
+    }
+
+    /// Replaces the addresses of this machine's replicas.
+    pub(crate) fn set_replicas(&self, addresses: BTreeSet<IpAddr>) {
+        self.0.replicas.store(Arc::new(addresses));
+    }
+
+    pub(super) fn is_replica(&self, source: IpAddr) -> bool {
+        self.0.replicas.load().contains(&source)
+    }
+
+    /// Replaces the names that only replicas see.
+    pub(crate) fn set_cluster_names(&self, names: ClusterNames) {
+        self.0.cluster_names.store(Arc::new(names));
+    }
+
+    /// These names, if the source may see them.
+    pub(super) fn cluster_names(&self, source: IpAddr) -> Option<Arc<ClusterNames>> {
+        self.is_replica(source).then(|| self.0.cluster_names.load_full())
     }
 
     pub(super) fn uses_exit(&self) -> bool {

@@ -65,6 +65,8 @@ pub(super) const TXT_STRING_LENGTH_MAX: usize = 255;
 /// TTL of a node's addresses and of the zone's own records, in seconds. They hardly ever change, but a revoked node
 /// must disappear from caches soon.
 pub(super) const NODE_TTL_S: u32 = 30;
+/// TTL of the names of replicas, in seconds. They move like the instances of guests.
+pub(super) const REPLICA_TTL_S: u32 = overlay::GUEST_ANSWER_TTL_S_MAX;
 /// TTL of negative answers, in seconds (RFC 2308): a newly published name must resolve everywhere within 3 s.
 pub(super) const NEGATIVE_TTL_S: u32 = 1;
 /// TTL of aliases, in seconds: a short name must follow at once when the machine enters another local network.

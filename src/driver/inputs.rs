@@ -40,6 +40,8 @@ pub(super) enum InputKind {
     Firewall,
     Rotation(Box<Result<Joined>>),
     Service(ServiceEvent),
+    /// The lease of this machine's replicas must be checked.
+    Heartbeat,
     WallClock,
     Deadline,
 }

@@ -57,6 +57,7 @@ pub use start::{Interface, Launch, Member, Opened, StartParams};
 pub use zone_watch::ZoneWatch;
 
 use std::collections::VecDeque;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 
@@ -77,13 +78,14 @@ use self::inputs::{InputKind, Inputs};
 use self::lifecycle::Lifecycle;
 use self::rotation::KeyRotation;
 use crate::dial::Dialer;
-use crate::dns::LOOKUPS_MAX;
+use crate::dns::{ClusterNames, LOOKUPS_MAX};
 use crate::error::{CallError, CallErrorKind};
 use crate::guests::{GuestThread, Guests};
 use crate::host::{HostManager, HostOutput, HostParams, NameSources, consent};
 use crate::net::Network;
 use crate::reach::nat64::Nat64Discovery;
 use crate::store::StateDirectory;
+use crate::worker::vwire_devices::InternetAccess;
 use crate::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, ToWorker, WorkerPool};
 
 /// A running node. Its owner loops over [`Driver::apply_changes`], [`Driver::poll_event`], [`Driver::wait`] and
@@ -100,6 +102,7 @@ pub struct Driver {
     /// The network's names, records and grants, for readers in other tasks.
     pub snapshots: Snapshots,
     rotation: KeyRotation,
+    heartbeat: workloads::Heartbeat,
     files: StateFiles,
     shared: Arc<Shared>,
     underlay: Arc<dyn Underlay>,
@@ -147,6 +150,7 @@ impl Driver {
             services: Services::new(device.name(), network.clone(), snapshots.zone()),
             lookups: Lookups::default(),
             pings: Pings::default(),
+            heartbeat: workloads::Heartbeat::default(),
             rotation: KeyRotation::new(&settings, underlay.clone()),
             discovery: Discovery::start(&settings, underlay.clone(), &directory),
             nat64: Nat64Discovery::start(underlay.clone(), device.name()),
@@ -210,6 +214,7 @@ impl Driver {
             () = self.firewall.changed() => InputKind::Firewall,
             answer = self.rotation.next_answer() => InputKind::Rotation(Box::new(answer)),
             event = self.services.next() => InputKind::Service(event),
+            () = self.heartbeat.due() => InputKind::Heartbeat,
         })
     }
 
@@ -234,6 +239,7 @@ impl Driver {
             InputKind::Host => self.host.repair(node, self.files.directory()).await,
             InputKind::Rotation(answer) => self.rotation.handle_answer(node, self.files.directory(), *answer),
             InputKind::Service(event) => self.services.handle_event(node, event),
+            InputKind::Heartbeat => self.heartbeat.beat(node),
             InputKind::WallClock => self.handle_wall_clock().await,
             InputKind::Firewall | InputKind::Deadline => {}
         }
@@ -270,6 +276,7 @@ impl Driver {
         self.report_guest_sessions();
         self.host.refresh_exit_servers(&self.node);
         self.shared.udp.retry_segmentation();
+        self.shared.set_public_addresses(self.node.public_addresses(clock::now()));
         if self.host.polls_networks(&self.node) {
             self.host.refresh_networks(&*self.underlay, &mut self.node, self.files.directory()).await;
         }
@@ -398,6 +405,16 @@ impl Driver {
         self.shared.devices.clone()
     }
 
+    /// Prepares for the guests of wires, each given by an address. The workers get the access from their devices.
+    pub fn set_internet_access(&mut self, guests: &[(IpAddr, InternetAccess)]) {
+        if guests.iter().any(|(_, access)| *access == InternetAccess::Direct) {
+            self.shared.open_internet(self.host.index(), self.snapshots.zone());
+            self.shared.set_public_addresses(self.node.public_addresses(clock::now()));
+        }
+        let denied = guests.iter().filter(|(_, access)| *access == InternetAccess::Denied);
+        self.host.keep_dns_from_internet(denied.map(|(address, _)| *address).collect());
+    }
+
     /// Notifies the peers, and undoes the changes to the machine, except for those that must outlast a restart.
     pub async fn close(mut self, shutdown: Shutdown) -> Closed {
         if let Network::Stack(stack) = &self.network {
@@ -481,10 +498,7 @@ impl Driver {
                     self.host.handle_new_names();
                     self.snapshots.publish_grants(&self.node);
                 }
-                Output::AppRecords(records) => {
-                    self.node.handle_workloads(workloads::heads(&records));
-                    self.snapshots.publish_app_records(records);
-                }
+                Output::AppRecords(records) => self.set_app_records(records),
                 Output::Found { name, zone } => self.lookups.handle_found(&name, zone.as_ref()),
                 Output::Event(event) => self.handle_node_event(event),
                 Output::Wait(deadline, _) => break self.lifecycle.set_deadline(deadline),
@@ -525,6 +539,19 @@ impl Driver {
         self.shared.guests.set(&tunnels);
         self.services.handle_guests(&mut self.node, hosted);
         self.host.refresh_dns_clients(&self.node);
+    }
+
+    fn set_app_records(&mut self, records: Arc<overlay::AppRecords>) {
+        let own = self.node.claims().node;
+        self.node.handle_workloads(workloads::heads(&records));
+        self.node.handle_silent_hosts(workloads::silent_hosts(&records, own));
+        self.heartbeat.handle_records(&records, own);
+        self.snapshots.publish_app_records(records);
+    }
+
+    /// Replaces the names that only this machine's replicas see.
+    pub fn set_cluster_names(&self, names: ClusterNames) {
+        self.host.set_cluster_names(names);
     }
 
     /// Carries out the outputs of a command, and reports whether its changes are on the disk.

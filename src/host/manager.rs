@@ -246,19 +246,36 @@ impl HostManager {
         self.reconcile(node, directory).await;
     }
 
+    /// Replaces the names that only this machine's replicas see.
+    pub(crate) fn set_cluster_names(&self, names: crate::dns::ClusterNames) {
+        self.desired.names.forwarding.set_cluster_names(names);
+    }
+
     /// Forwards DNS queries for names outside the mesh: for our guests, which may know no other server, and for all
     /// members while this machine is an exit.
     pub(crate) fn refresh_dns_clients(&mut self, node: &Node) {
         let hosted = node.hosted_guests();
-        let guests = hosted.values().flat_map(|guest| {
-            guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]).map(IpNet::from)
-        });
+        let addresses =
+            |guest: &overlay::HostedGuest| guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]);
+        let replicas = hosted.values().filter(|guest| guest.is_transient && policy::is_replica(&guest.name));
+        self.desired.names.forwarding.set_replicas(replicas.flat_map(addresses).collect());
+        let guests = hosted.values().flat_map(addresses).map(IpNet::from);
         let members = node.claims().network_prefixes().into_iter().filter(|_| self.is_exit());
         let clients: Vec<IpNet> = guests.chain(members).collect();
         self.desired.names.forwarding.permit(&clients);
         self.desired.routes.dns_clients = clients;
         self.desired.routes.port_redirects = self.desired.names.port_redirects();
         self.is_outdated = true;
+    }
+
+    /// Replaces the guests whose DNS queries must not reach the internet.
+    pub(crate) fn keep_dns_from_internet(&self, guests: Vec<IpAddr>) {
+        self.desired.names.forwarding.set_offline(guests);
+    }
+
+    /// The system's index of the mesh interface.
+    pub(crate) fn index(&self) -> u32 {
+        self.desired.interface.index
     }
 
     /// Sends DNS queries for all names to the exit, at its current addresses.

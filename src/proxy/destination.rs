@@ -10,13 +10,14 @@ use wire::service::Protocol;
 use super::callers::Entry;
 use super::connection_limit::{ConnectionLimit, Permit};
 use super::gateway::ServedRoutes;
+use super::internet::Internet;
 use super::socket::{Flow, ResetOnDrop};
 use super::{Common, Counters, DialError, header};
 use crate::net::Datagrams;
 use crate::sync::lock;
 
 /// Where the proxy sends a client.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum Destination {
     /// To the server of a service.
     Server {
@@ -26,6 +27,8 @@ pub(super) enum Destination {
     },
     /// To the address that the client has dialled, if one of these routes permits it.
     Routed(Arc<ServedRoutes>),
+    /// The same, if the address is on the internet.
+    Internet(Arc<Internet>),
 }
 
 /// State that the connections or UDP clients of one destination share.
@@ -67,6 +70,7 @@ impl Upstream {
         let connection = match &self.destination {
             Destination::Server { target, .. } => self.common.dialer.connect(target).await?,
             Destination::Routed(routes) => routes.connect(client.destination).await?,
+            Destination::Internet(internet) => internet.connect(client.destination).await?,
         };
         let entry =
             entry.fill(Protocol::Tcp, connection.local_addr()?, connection.peer_addr()?, client.source.ip());
@@ -78,11 +82,20 @@ impl Upstream {
         Ok((server, entry))
     }
 
+    /// Whether a client that has a UDP socket may send another datagram.
+    pub(super) fn still_permits(&self, client: Flow) -> bool {
+        match &self.destination {
+            Destination::Server { .. } | Destination::Routed(_) => true,
+            Destination::Internet(internet) => internet.still_permits(client.destination.ip()),
+        }
+    }
+
     /// Opens a UDP socket for a client. `whois` names the client while the entry exists.
     pub(super) async fn associate(&self, client: Flow) -> Result<(Datagrams, Option<Entry>), DialError> {
         let datagrams = match &self.destination {
             Destination::Server { target, .. } => self.common.dialer.associate(target).await?,
             Destination::Routed(routes) => routes.associate(client.destination).await?,
+            Destination::Internet(internet) => internet.associate(client.destination).await?,
         };
         // A server in the mesh asks its own node.
         let Datagrams::System(socket) = &datagrams else { return Ok((datagrams, None)) };

@@ -11,7 +11,6 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use wire::service::Protocol;
 
-use super::gateway::ServedRoutes;
 use super::https::{self, Registration, Sites};
 use super::limits::{CLOSE_TIMEOUT, RESOLVING_MAX};
 use super::socket::{TcpListener, UdpSocket};
@@ -25,7 +24,7 @@ use platform::proxy::{self, Obstacle, obstacle};
 /// The thread that forwards all traffic. Dropping this ends its tasks.
 #[derive(Debug)]
 pub(super) struct Thread {
-    runtime: Handle,
+    pub(super) runtime: Handle,
     sockets: Vec<OpenSocket>,
     /// The sockets for HTTPS, by address and interface. All services on a port share them.
     shared: BTreeMap<(SocketAddr, Option<String>), Weak<Task>>,
@@ -97,16 +96,16 @@ impl Thread {
         Ok((port, task))
     }
 
-    /// Starts the tasks that continue the traffic which the stack receives for `routes`.
+    /// Starts the tasks that continue the traffic which the stack receives for other addresses than its own.
     pub(super) fn serve_gateway(
         &mut self,
         stack: &Stack,
-        routes: &Arc<ServedRoutes>,
+        destination: &Destination,
         common: &Arc<Common>,
     ) -> io::Result<[Arc<Task>; 2]> {
         let (listener, socket) = stack.forwarded()?;
         let upstream =
-            |protocol| Arc::new(Upstream::new(protocol, Destination::Routed(routes.clone()), common.clone()));
+            |protocol| Arc::new(Upstream::new(protocol, destination.clone(), common.clone()));
         Ok([
             self.spawn(TcpListener::Stack(listener), |socket| tcp::serve(socket, upstream(Protocol::Tcp))),
             self.spawn(UdpSocket::Stack(socket), |socket| {

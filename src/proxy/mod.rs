@@ -21,6 +21,7 @@
 //!
 //! A node on its own stack has no other way in. It proxies every service, usually to localhost, listens on the stack, and
 //! needs neither redirects nor interfaces. `gateway` makes it a subnet router and an exit in the same way.
+//! `internet` uses the same parts for the guests of wires.
 //!
 //! Must never listen on other addresses, connect to a node of the network (see [`UpstreamDialer`]), or exceed the
 //! limits in `limits`.
@@ -31,6 +32,7 @@ mod destination;
 mod gateway;
 pub(crate) mod header;
 mod https;
+mod internet;
 mod limits;
 mod listening;
 pub(crate) mod socket;
@@ -64,6 +66,7 @@ use limits::{ASSOCIATION_IDLE, Limits, ON_STACK, WAITING_LENGTH_MAX, WITH_TUN};
 use listening::{ProxiedService, Thread};
 
 pub use callers::Callers;
+pub(crate) use internet::InternetGateway;
 pub use tcp::relay;
 pub use upstream::{DialError, UpstreamDialer};
 
@@ -311,7 +314,8 @@ impl ServiceProxy {
         self.served.set(routes.to_vec());
         if self.gateway.is_none() && !routes.is_empty() {
             let thread = started(&mut self.thread);
-            match thread.and_then(|thread| thread.serve_gateway(stack, &self.served, &self.common)) {
+            let routed = Destination::Routed(self.served.clone());
+            match thread.and_then(|thread| thread.serve_gateway(stack, &routed, &self.common)) {
                 Ok(tasks) => self.gateway = Some(tasks),
                 Err(error) => {
                     tracing::error!(%error, "cannot forward to subnets or the internet: restart the node")

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use anyhow::Result;
 use ipnet::IpNet;
-use platform::host::{Host, HostError, HostState, HostStatus, Journal, KillSwitch, Routing, async_trait};
+use platform::host::{Host, HostError, HostState, HostStatus, Journal, KillSwitch, Routing, async_trait, everything};
+use wire::record::AdvertisedRoute;
 
 use super::Stack;
 use super::ports::Binding;
@@ -76,6 +77,17 @@ impl Settings {
         let own = self.addresses.iter().find(|own| own.is_ipv4() == destination.is_ipv4());
         let missing = || format!("this node has no mesh address from which it can reach {destination}");
         own.copied().ok_or_else(|| io::Error::new(ErrorKind::NetworkUnreachable, missing()))
+    }
+}
+
+impl Stack {
+    /// Makes a stack without a node receive the traffic for every address. Returns its routes. `mtu` is in bytes.
+    pub(crate) fn serve_everything(&self, mtu: u16) -> Vec<AdvertisedRoute> {
+        let route = |prefix| AdvertisedRoute { prefix, behind: None, is_masqueraded: true };
+        let served: Vec<_> = everything().into_iter().map(route).collect();
+        let routing = Some(Routing { served: served.clone(), ..Routing::default() });
+        self.lock().settings = Settings { mtu, routing, ..Settings::default() };
+        served
     }
 }
 

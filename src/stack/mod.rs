@@ -53,6 +53,7 @@ pub fn open() -> io::Result<(StackDevice, Stack)> {
     let stack = Stack(Arc::new(Shared {
         state: Mutex::default(),
         wake: Wake::new()?,
+        has_output: Notify::new(),
         deadline_changed: Notify::new(),
         routes_changed: Notify::new(),
         queue_room: Arc::new(Semaphore::new(QUEUED_LENGTH_MAX)),
@@ -69,6 +70,8 @@ struct Shared {
     state: Mutex<State>,
     /// Set while the stack may have packets for the worker.
     wake: Wake,
+    /// The same for a task that takes the place of the worker.
+    has_output: Notify,
     deadline_changed: Notify,
     routes_changed: Notify,
     /// The bytes that [`State::queued`] can still take.
@@ -161,6 +164,11 @@ impl Stack {
         Ok((TcpListener::bind(self, Binding::Forwarded)?, UdpSocket::bind(self, Binding::Forwarded)?))
     }
 
+    /// Waits until the device may have packets again, after it has had none.
+    pub(crate) async fn output(&self) {
+        self.0.has_output.notified().await;
+    }
+
     /// Waits until the peers have acknowledged the data that was written before this call.
     ///
     /// # Errors
@@ -241,6 +249,7 @@ impl Stack {
             // The worker may preempt this thread at once, and needs the lock.
             drop(state);
             self.0.wake.wake();
+            self.0.has_output.notify_one();
         }
         result
     }

@@ -13,6 +13,7 @@
 //! the message instead of waiting.
 
 mod inbound;
+mod internet;
 mod outbound;
 mod pacing;
 mod pool;
@@ -26,7 +27,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::{Result, anyhow};
 use arc_swap::ArcSwap;
@@ -36,6 +37,7 @@ use wire::icmp::Unreachable;
 use wire::offload::OFFLOAD_LENGTH;
 
 use crate::guests::{Guests, Scratch};
+use crate::proxy::InternetGateway;
 use crate::reach::stun;
 use crate::stream::StreamSender;
 use pacing::{Load, PAUSE, Priority};
@@ -109,6 +111,8 @@ pub(crate) struct Shared {
     pub(crate) guests: Arc<Guests>,
     /// The devices of wires.
     pub(crate) devices: Arc<Devices>,
+    /// Started for the first guest with direct access to the internet.
+    internet: OnceLock<InternetGateway>,
     /// Limits how many STUN requests we answer.
     pub(crate) stun_budget: Mutex<PrefixLimiter>,
     /// Limits the ICMP errors for other machines behind this one (RFC 4443 section 2.4 f).
@@ -142,6 +146,7 @@ impl Shared {
             shards: shaping::shards(workers, &node.drops()),
             to_worker,
             devices: Arc::new(Devices::new(workers)?),
+            internet: OnceLock::new(),
             asks_stun: !settings.stun.servers.is_empty(),
             is_realtime: settings.interface.realtime,
             stun_budget: Mutex::new(stun::budget()),

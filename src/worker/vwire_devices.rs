@@ -6,7 +6,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use overlay::{Port, VwireEnd};
 use wire::record::GUESTS_MAX;
 
@@ -26,6 +26,18 @@ pub enum Target {
     Local(VwireEnd),
     /// Into the mesh, as the guest at this position.
     Guest(u32),
+}
+
+/// How the guest of a wire reaches the internet.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum InternetAccess {
+    /// Only if this node uses an exit or is one.
+    #[default]
+    ThroughExit,
+    /// Through the exit that this node uses, or else through the machine's own network.
+    Direct,
+    /// Not at all.
+    Denied,
 }
 
 /// The traffic of an end. Like the kernel, it counts a superpacket as one packet.
@@ -69,6 +81,7 @@ pub struct Attached {
     /// The device itself.
     pub device: Arc<VwireDevice>,
     pub(crate) counters: Arc<Counters>,
+    internet: ArcSwap<InternetAccess>,
     /// The worker that reads it. It changes only while `reading` is locked.
     worker: AtomicUsize,
     reading: Mutex<Reading>,
@@ -82,6 +95,15 @@ enum Reading {
 }
 
 impl Attached {
+    /// Sets how its guest reaches the internet.
+    pub fn set_internet(&self, access: InternetAccess) {
+        self.internet.store(access.into());
+    }
+
+    pub(crate) fn internet(&self) -> InternetAccess {
+        **self.internet.load()
+    }
+
     /// Whether it was removed, or a worker has found it deleted.
     pub fn is_stopped(&self) -> bool {
         *lock(&self.reading) == Reading::Stopped
@@ -160,7 +182,8 @@ impl Devices {
         let worker = AtomicUsize::new(port as usize % self.workers.load(Relaxed));
         let device = Arc::new(device);
         let reading = Mutex::new(Reading::Paused);
-        let attached = Arc::new(Attached { port, target, device, counters, worker, reading });
+        let internet = ArcSwap::default();
+        let attached = Arc::new(Attached { port, target, device, counters, internet, worker, reading });
         self.store(&attached, Some(&attached));
         attached
     }

@@ -30,7 +30,7 @@ impl<D: Device> Worker<D> {
                     self.send_frame(tables, (from.port, end), offload, frame, sending)
                 }
                 Target::Guest(guest) => {
-                    self.send_packet(tables, Port::Guest(*guest), offload, frame, sending)
+                    self.send_of_guest(tables, (*guest, from.internet()), offload, frame, sending)
                 }
             }
         };

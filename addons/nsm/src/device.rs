@@ -167,8 +167,8 @@ impl Devices {
     async fn attach(&self, end: &End, state: &EndState, device: Option<OwnedFd>) -> Result<Wire> {
         let node = self.node.client()?;
         let descriptor = device.map(|device| node.send_descriptor(device));
-        let request =
-            AttachWireRequest { id: end.vwire.id.clone(), descriptor, context: state.encode_to_vec() };
+        let id = end.vwire.id.clone();
+        let request = AttachWireRequest { id, descriptor, context: state.encode_to_vec(), ..Default::default() };
         Ok(node.wires().attach(request).await?.into_inner())
     }
 }

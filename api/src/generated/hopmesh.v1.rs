@@ -11829,6 +11829,10 @@ pub struct Wire {
     #[prost(string, tag = "13")]
     #[serde(serialize_with = "crate::json::text")]
     pub domain: ::prost::alloc::string::String,
+    /// For a guest: the value from Attach.
+    #[prost(enumeration = "InternetAccess", tag = "14")]
+    #[serde(serialize_with = "crate::json::name::<InternetAccess, _>")]
+    pub internet: i32,
 }
 /// Request to give an end its device.
 #[derive(serde::Serialize)]
@@ -11846,6 +11850,10 @@ pub struct AttachWireRequest {
     #[prost(bytes = "vec", tag = "3")]
     #[serde(serialize_with = "crate::json::base64")]
     pub context: ::prost::alloc::vec::Vec<u8>,
+    /// For a guest: how it reaches the internet from now on.
+    #[prost(enumeration = "InternetAccess", tag = "4")]
+    #[serde(serialize_with = "crate::json::name::<InternetAccess, _>")]
+    pub internet: i32,
 }
 /// Request to renew leases.
 #[derive(serde::Serialize)]
@@ -11900,6 +11908,38 @@ pub struct WireChange {
     #[prost(string, optional, tag = "2")]
     pub closed: ::core::option::Option<::prost::alloc::string::String>,
 }
+/// Request to replace the DNS records for replicas.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetClusterNamesRequest {
+    /// All records.
+    #[prost(message, repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<ClusterRecord>,
+}
+/// The records are in use.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetClusterNamesReply {}
+/// A DNS record for replicas.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClusterRecord {
+    /// Full name below cluster.local; for a pointer, below in-addr.arpa.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub name: ::prost::alloc::string::String,
+    /// Type of the record.
+    #[prost(enumeration = "ClusterRecordKind", tag = "2")]
+    #[serde(serialize_with = "crate::json::name::<ClusterRecordKind, _>")]
+    pub kind: i32,
+    /// An address, a full name or a text, depending on the type.
+    #[prost(string, tag = "3")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub value: ::prost::alloc::string::String,
+    /// Port of a server, from 1 to 65535; otherwise 0.
+    #[prost(uint32, tag = "4")]
+    pub port: u32,
+}
 /// The purpose of an end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -11933,6 +11973,85 @@ impl WireRole {
             "WIRE_ROLE_CLIENT" => Some(Self::Client),
             "WIRE_ROLE_ENDPOINT" => Some(Self::Endpoint),
             "WIRE_ROLE_GUEST" => Some(Self::Guest),
+            _ => None,
+        }
+    }
+}
+/// How the guest of a wire reaches the internet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum InternetAccess {
+    /// Like any guest: only if this node uses an exit or is one.
+    Unspecified = 0,
+    /// Through the exit that this node uses, or else with TCP and UDP through this machine's own network. That way never
+    /// leads to this machine, its attached networks or addresses that are not public, and the access policy does not apply.
+    Direct = 1,
+    /// Not at all. The node does not forward its DNS queries for internet names either.
+    Denied = 2,
+}
+impl InternetAccess {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "INTERNET_ACCESS_UNSPECIFIED",
+            Self::Direct => "INTERNET_ACCESS_DIRECT",
+            Self::Denied => "INTERNET_ACCESS_DENIED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "INTERNET_ACCESS_UNSPECIFIED" => Some(Self::Unspecified),
+            "INTERNET_ACCESS_DIRECT" => Some(Self::Direct),
+            "INTERNET_ACCESS_DENIED" => Some(Self::Denied),
+            _ => None,
+        }
+    }
+}
+/// Type of a DNS record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ClusterRecordKind {
+    /// Unknown.
+    Unspecified = 0,
+    /// A or AAAA.
+    Address = 1,
+    /// CNAME.
+    Alias = 2,
+    /// PTR.
+    Pointer = 3,
+    /// SRV.
+    Server = 4,
+    /// TXT.
+    Text = 5,
+}
+impl ClusterRecordKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CLUSTER_RECORD_KIND_UNSPECIFIED",
+            Self::Address => "CLUSTER_RECORD_KIND_ADDRESS",
+            Self::Alias => "CLUSTER_RECORD_KIND_ALIAS",
+            Self::Pointer => "CLUSTER_RECORD_KIND_POINTER",
+            Self::Server => "CLUSTER_RECORD_KIND_SERVER",
+            Self::Text => "CLUSTER_RECORD_KIND_TEXT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CLUSTER_RECORD_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "CLUSTER_RECORD_KIND_ADDRESS" => Some(Self::Address),
+            "CLUSTER_RECORD_KIND_ALIAS" => Some(Self::Alias),
+            "CLUSTER_RECORD_KIND_POINTER" => Some(Self::Pointer),
+            "CLUSTER_RECORD_KIND_SERVER" => Some(Self::Server),
+            "CLUSTER_RECORD_KIND_TEXT" => Some(Self::Text),
             _ => None,
         }
     }
@@ -12160,6 +12279,32 @@ pub mod wires_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Wires", "Watch"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Replaces the DNS records that only the replicas of workloads see: this node's guests with names like NAME-0. The
+        /// records last until the daemon stops.
+        pub async fn set_cluster_names(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetClusterNamesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetClusterNamesReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Wires/SetClusterNames",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Wires", "SetClusterNames"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -12218,6 +12363,15 @@ pub mod wires_server {
             &self,
             request: tonic::Request<super::WatchWiresRequest>,
         ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+        /// Replaces the DNS records that only the replicas of workloads see: this node's guests with names like NAME-0. The
+        /// records last until the daemon stops.
+        async fn set_cluster_names(
+            &self,
+            request: tonic::Request<super::SetClusterNamesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetClusterNamesReply>,
+            tonic::Status,
+        >;
     }
     /// Carries packets between two TUN or TAP devices, on this machine or on two. The node ignores their addresses.
     ///
@@ -12567,6 +12721,51 @@ pub mod wires_server {
                     };
                     Box::pin(fut)
                 }
+                "/hopmesh.v1.Wires/SetClusterNames" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetClusterNamesSvc<T: Wires>(pub Arc<T>);
+                    impl<
+                        T: Wires,
+                    > tonic::server::UnaryService<super::SetClusterNamesRequest>
+                    for SetClusterNamesSvc<T> {
+                        type Response = super::SetClusterNamesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetClusterNamesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Wires>::set_cluster_names(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetClusterNamesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -12823,6 +13022,27 @@ impl crate::Named for WireRole {
             Self::Client => "client",
             Self::Endpoint => "endpoint",
             Self::Guest => "guest",
+        }
+    }
+}
+impl crate::Named for InternetAccess {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "unknown",
+            Self::Direct => "direct",
+            Self::Denied => "denied",
+        }
+    }
+}
+impl crate::Named for ClusterRecordKind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "unknown",
+            Self::Address => "address",
+            Self::Alias => "alias",
+            Self::Pointer => "pointer",
+            Self::Server => "server",
+            Self::Text => "text",
         }
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{iter, try_unfold};
+use hopmesh::dns::{ClusterData, ClusterNames};
 use hopmesh::net::Network;
 use platform::clock;
 use platform::vwire::VwireDevice;
@@ -47,7 +48,8 @@ impl api::wires_server::Wires for VwireService {
     }
 
     async fn attach(&self, call: Request<api::AttachWireRequest>) -> Reply<api::Wire> {
-        let (_, extensions, api::AttachWireRequest { id, descriptor, context }) = call.into_parts();
+        let internet = call.get_ref().internet();
+        let (_, extensions, api::AttachWireRequest { id, descriptor, context, .. }) = call.into_parts();
         let device = match descriptor {
             Some(number) => Some(adopt(extensions.get(), number).await?),
             None => None,
@@ -58,7 +60,7 @@ impl api::wires_server::Wires for VwireService {
         let caller = self.caller;
         let attached = self.thread.with_daemon(move |daemon| {
             let port = daemon.vwires.port_of(&id, caller)?;
-            daemon.vwires.attach(port, device, context)?;
+            daemon.vwires.attach(port, device, context, internet)?;
             daemon.vwires.describe_port(port)
         });
         attached.await.map(Response::new)
@@ -73,6 +75,25 @@ impl api::wires_server::Wires for VwireService {
             Ok(api::RenewWiresReply { unknown })
         });
         renewed.await.map(Response::new)
+    }
+
+    async fn set_cluster_names(
+        &self,
+        call: Request<api::SetClusterNamesRequest>,
+    ) -> Reply<api::SetClusterNamesReply> {
+        let mut names = ClusterNames::default();
+        for record in &call.get_ref().records {
+            let added = parse_cluster_data(record).and_then(|data| names.add(&record.name, &data));
+            let name = &record.name;
+            added.ok_or_else(|| {
+                invalid(format!("the record {name:?} is invalid, or outside cluster.local"))
+            })?;
+        }
+        let set = self.thread.run(move |driver| {
+            driver.set_cluster_names(names);
+            Ok(api::SetClusterNamesReply {})
+        });
+        set.await.map(Response::new)
     }
 
     async fn close(&self, call: Request<api::CloseWireRequest>) -> Reply<api::CloseWireReply> {
@@ -160,4 +181,16 @@ async fn adopt(descriptors: Option<&api::Descriptors>, number: u64) -> Result<Vw
     let adopted =
         tokio::task::spawn_blocking(|| VwireDevice::adopt(descriptor)).await.map_err(|_| shutting_down())?;
     adopted.map_err(|error| invalid(format!("a wire cannot use this descriptor: {error}")))
+}
+
+fn parse_cluster_data(record: &api::ClusterRecord) -> Option<ClusterData> {
+    let value = record.value.clone();
+    Some(match record.kind() {
+        api::ClusterRecordKind::Unspecified => return None,
+        api::ClusterRecordKind::Address => ClusterData::Address(value.parse().ok()?),
+        api::ClusterRecordKind::Alias => ClusterData::Alias(value),
+        api::ClusterRecordKind::Pointer => ClusterData::Pointer(value),
+        api::ClusterRecordKind::Server => ClusterData::Server(value, record.port.try_into().ok()?),
+        api::ClusterRecordKind::Text => ClusterData::Text(value),
+    })
 }

@@ -204,12 +204,13 @@ impl Vwires {
         Ok(())
     }
 
-    /// Replaces the context of an end, and its device if there is a new one.
+    /// Replaces the context and the internet access of an end, and its device if there is a new one.
     pub(crate) fn attach(
         &mut self,
         port: u32,
         device: Option<VwireDevice>,
         context: Vec<u8>,
+        internet: api::InternetAccess,
     ) -> Result<(), Status> {
         let end = self.ends.get_mut(&slot_of(port)).ok_or_else(unknown)?;
         if device.as_ref().is_some_and(|device| device.is_ethernet() != end.terms.is_ethernet) {
@@ -220,6 +221,10 @@ impl Vwires {
             self.store.remove(port);
         }
         end.terms.context = context;
+        if end.terms.internet.replace(internet.into()).unwrap_or_default() != i32::from(internet) {
+            end.attached.iter().for_each(|attached| attached.set_internet(end.terms.internet()));
+            self.known.is_outdated = true;
+        }
         self.store.save(port, &end.terms);
         if let Some(device) = device {
             self.connect(port, device);
@@ -233,6 +238,7 @@ impl Vwires {
     fn connect(&mut self, port: u32, device: VwireDevice) {
         let Some(end) = self.ends.get_mut(&slot_of(port)) else { return };
         let attached = self.devices.insert(port, end.target, device, end.counters.clone());
+        attached.set_internet(end.terms.internet());
         self.devices.set_ready(&attached, self.known.is_ready(end));
         end.attached = Some(attached);
     }

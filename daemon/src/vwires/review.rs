@@ -1,10 +1,11 @@
 //! Applies changes of time, paths, guests and the policy to the ends. It visits all ends only after such a change.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use hopmesh::driver::vwire_devices::slot_of;
+use hopmesh::driver::vwire_devices::{InternetAccess, slot_of};
 use overlay::{Node, VwirePath};
 use wire::NodeId;
 
@@ -15,7 +16,7 @@ use crate::grpc::GuestNetwork;
 /// The state of the Node at the last review.
 #[derive(Default)]
 pub(super) struct Known {
-    is_outdated: bool,
+    pub(super) is_outdated: bool,
     peers: BTreeMap<NodeId, Peer>,
     policy: Option<Arc<policy::Table>>,
     pub(super) guest_network: GuestNetwork,
@@ -58,6 +59,13 @@ impl Vwires {
     /// Whether [`Self::review_guests`] is due. It must precede [`Self::review`].
     pub(crate) fn needs_guest_network(&self) -> bool {
         self.known.is_outdated && !self.guests.is_empty()
+    }
+
+    /// The addresses of the guests with their internet access, if these may have changed. It must precede [`Self::review`].
+    pub(crate) fn internet_access(&self) -> Option<Vec<(IpAddr, InternetAccess)>> {
+        let guests = self.guests.values().filter_map(|port| self.at(*port));
+        let addresses = guests.flat_map(|end| end.addresses.iter().map(|address| (*address, end.terms.internet())));
+        self.known.is_outdated.then(|| addresses.collect())
     }
 
     /// Must be called after the Node's outputs are drained. Closing an end produces further outputs.

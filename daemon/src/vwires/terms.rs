@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::WireRole;
+use hopmesh::driver::vwire_devices::InternetAccess;
 use minicbor::{Decode, Encode};
 use overlay::{Guest, VwireEnd};
 use platform::entropy;
@@ -32,6 +33,9 @@ pub(crate) struct Terms {
     pub(super) role: Role,
     #[cbor(n(6), with = "minicbor::bytes")]
     pub(super) context: Vec<u8>,
+    /// The number of an [`api::InternetAccess`]. Older versions did not store it.
+    #[n(7)]
+    pub(super) internet: Option<i32>,
 }
 
 /// The purpose of an end, with the peer and the wire's number.
@@ -74,7 +78,7 @@ impl Terms {
         if !(1..=LEASE_S_MAX).contains(&lease_s) {
             return Err(invalid(format!("the lease of a wire is 1 to {LEASE_S_MAX} seconds")));
         }
-        Ok(Self { id, owner, service, is_ethernet, lease_s, role, context: vec![] })
+        Ok(Self { id, owner, service, is_ethernet, lease_s, role, context: vec![], internet: None })
     }
 
     pub(super) fn request(&self) -> api::OpenWireRequest {
@@ -94,6 +98,14 @@ impl Terms {
         let (Role::Client(peer, number) | Role::Endpoint(peer, number)) = self.role else { return None };
         let address = VwireAddress::new(number, matches!(self.role, Role::Endpoint(..)))?;
         Some(VwireEnd { peer, address, is_ethernet: self.is_ethernet })
+    }
+
+    pub(super) fn internet(&self) -> InternetAccess {
+        match self.internet.unwrap_or_default().try_into() {
+            Ok(api::InternetAccess::Unspecified) => InternetAccess::ThroughExit,
+            Ok(api::InternetAccess::Direct) => InternetAccess::Direct,
+            Ok(api::InternetAccess::Denied) | Err(_) => InternetAccess::Denied,
+        }
     }
 
     pub(super) fn lease(&self) -> Duration {

@@ -111,6 +111,7 @@ impl Vwires {
             routes,
             dns,
             domain,
+            internet: end.terms.internet.unwrap_or_default(),
         }
     }
 

@@ -46,7 +46,7 @@ use nat::Topology;
 use publishing::PublishedServices;
 use registry::{Guests, Registry, Services, Zone};
 use routes::Subnets;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Instant;
@@ -208,6 +208,10 @@ impl Naming {
 
     pub(super) fn outdate_zone(&mut self) {
         self.zone.is_old = true;
+    }
+
+    pub(super) fn handle_silent_hosts(&mut self, hosts: BTreeSet<NodeId>) {
+        self.zone.is_old |= self.services.handle_silent_hosts(hosts);
     }
 
     /// Handles a lease that has become the latest for its key. Returns whether names or guests have changed.

@@ -44,6 +44,12 @@ impl Node {
         }
     }
 
+    /// Replaces the hosts of workloads that no longer renew their lease. The instances on their guests count as
+    /// unhealthy, long before they expire.
+    pub fn handle_silent_hosts(&mut self, hosts: BTreeSet<NodeId>) {
+        self.naming.handle_silent_hosts(hosts);
+    }
+
     /// Updates the reservations if grants, heads or DNS entries have changed.
     pub(super) fn reserve_names(&mut self) {
         let Some(table) = self.access.table() else { return };

@@ -40,6 +40,12 @@ impl Node {
         self.with_prober(|prober, _| prober.handle_stream_port(port), now);
     }
 
+    /// This machine's addresses on the internet, as far as they are known. Behind a NAT, they belong to its router.
+    #[must_use]
+    pub fn public_addresses(&self, now: Instant) -> Vec<IpAddr> {
+        self.peering.reachability().outside(now)
+    }
+
     /// Whether other machines depend on sending to our port first: this node is alone, has a public address, has an open
     /// invite, or has guests. Other nodes work behind a closed firewall, as they do behind a NAT.
     #[must_use]

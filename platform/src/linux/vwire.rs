@@ -13,6 +13,8 @@ use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 use tokio::sync::watch;
 use wire::offload::{OFFLOAD_LENGTH, Offload, RUN_MAX};
 
+pub use super::netlink::Surroundings;
+
 /// From Linux's `if_tun.h` and `if.h`.
 const TUNGETIFF: Opcode = opcode::read::<c_uint>(b'T', 210);
 const IFF_TAP: u16 = 0x0002;

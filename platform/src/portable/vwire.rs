@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::io;
+use std::net::IpAddr;
 
 use wire::offload::Offload;
 
@@ -52,6 +53,26 @@ impl VwireDevice {
 #[cfg(unix)]
 impl std::os::fd::AsFd for VwireDevice {
     fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
+        match self.0 {}
+    }
+}
+
+/// Finds the internet for the guests of wires. It cannot be created.
+#[derive(Debug)]
+pub struct Surroundings(Infallible);
+
+#[expect(missing_docs, reason = "these cannot be called; `linux/netlink/surroundings.rs` describes them")]
+impl Surroundings {
+    /// Always fails with `Unsupported`.
+    pub fn open(_mesh_index: u32) -> io::Result<Self> {
+        Err(refusal())
+    }
+
+    pub fn is_routed_away(&self, _: IpAddr) -> bool {
+        match self.0 {}
+    }
+
+    pub fn is_attached(&self, _: IpAddr) -> bool {
         match self.0 {}
     }
 }

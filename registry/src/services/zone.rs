@@ -3,7 +3,7 @@
 use super::{Ownership, SelectedInstances, Services};
 use crate::claim::OwnershipBasis;
 use crate::guests::Guests;
-use crate::limits::ANSWER_TTL_S_MAX;
+use crate::limits::{ANSWER_TTL_S_MAX, GUEST_ANSWER_TTL_S_MAX};
 use crate::zone::{GUEST_LABEL, Instance, TYPE_LABEL, Zone, ZoneNode, ZoneService};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -42,6 +42,7 @@ impl Services {
     /// Builds the current zone. The caller sets the serial.
     pub fn zone(&mut self, inputs: ZoneInputs<'_>) -> Zone {
         let mut zone = Zone::empty(inputs.network.clone(), inputs.own);
+        zone.silent_hosts.clone_from(&self.silent_hosts);
         let mut members: Vec<&Claims> = inputs.members.values().copied().collect();
         members.sort_unstable_by_key(|claims| (claims.precedence(), claims.node));
         let credentials = |node: &NodeId| inputs.members.get(node).copied();
@@ -129,6 +130,7 @@ impl Services {
             if kind.is_some_and(|kind| self.excludes(&kind, node, |node| inputs.members.get(node).copied())) {
                 labels.remove(TYPE_LABEL);
             }
+            let is_on_guest = labels.contains_key(GUEST_LABEL);
             Some(Instance {
                 node: *node,
                 node_name: claims.name.clone(),
@@ -138,9 +140,9 @@ impl Services {
                 protocol: offer.protocol,
                 port: offer.port,
                 labels,
-                is_healthy: offer.is_healthy,
+                is_healthy: offer.is_healthy && !(is_on_guest && self.silent_hosts.contains(node)),
                 round_trip,
-                ttl_s: offer.ttl_s.min(ANSWER_TTL_S_MAX),
+                ttl_s: offer.ttl_s.min(if is_on_guest { GUEST_ANSWER_TTL_S_MAX } else { ANSWER_TTL_S_MAX }),
             })
         };
         let mut instances: Vec<Instance> = offers.filter_map(instance).collect();

@@ -11,8 +11,8 @@ use wire::NodeId;
 use super::entry::Entry;
 use super::{Authority, Offer, below, is_supported};
 use crate::dns::limits::{
-    BROWSED_MAX, DESCRIBED_MAX, INSTANCES_MAX, NEGATIVE_TTL_S, NODE_TTL_S, SOA_EXPIRE_S, SOA_REFRESH_S,
-    SOA_RETRY_S, TTL_MAX_S, TXT_LENGTH_MAX, TXT_STRING_LENGTH_MAX,
+    BROWSED_MAX, DESCRIBED_MAX, INSTANCES_MAX, NEGATIVE_TTL_S, NODE_TTL_S, REPLICA_TTL_S, SOA_EXPIRE_S,
+    SOA_REFRESH_S, SOA_RETRY_S, TTL_MAX_S, TXT_LENGTH_MAX, TXT_STRING_LENGTH_MAX,
 };
 
 /// The content of a response.
@@ -58,7 +58,8 @@ impl Authority {
             ),
             (Entry::Guest(guest), _) => {
                 let usable = self.without_ceded(guest.v4, Some(guest.v6));
-                Answer::of(addresses(owner, NODE_TTL_S, usable).filter(is_wanted))
+                let ttl_s = if policy::is_replica(&guest.name) { REPLICA_TTL_S } else { NODE_TTL_S };
+                Answer::of(addresses(owner, ttl_s, usable).filter(is_wanted))
             }
             (Entry::Instances(instances), _) => self.instances(instances, owner, wanted),
             (Entry::ServiceType(offers), RecordType::PTR) => self.browse(offers, owner),

@@ -9,6 +9,11 @@ use wire::service::Protocol;
 use super::{Authority, Offer, ServiceType};
 use crate::dns::reverse::Reverse;
 
+/// The label with the host name of a replica (`addons/work/src/names.rs`).
+const HOST_LABEL: &str = "hopmesh.host";
+/// The label of a replica that the Kubernetes Service of this name selects.
+pub(super) const ENDPOINT_LABEL: &str = "hopmesh.endpoint";
+
 /// The content of the zone at a name.
 pub(super) enum Entry<'a> {
     /// The name does not exist, and nor does any name below it (RFC 8020).
@@ -146,11 +151,26 @@ impl Authority {
             };
         }
         match (self.zone.services.get(&name), below) {
-            (None, []) => self.zone.guest(&name, None).map_or(Entry::Nothing, Entry::Guest),
+            (None, []) => self.guest(&name),
             (None, _) => Entry::Nothing,
-            (Some(service), []) => Entry::Instances(service.healthy().collect()),
+            (Some(service), []) => Entry::Instances(serving(service)),
             (Some(service), [hosts @ .., nearest]) => below_service(service, hosts, nearest),
         }
+    }
+
+    /// The name of a replica follows it from a silent machine to the next one.
+    fn guest(&self, name: &wire::Name) -> Entry<'_> {
+        let Some(first) = self.zone.guest(name, None) else { return Entry::Nothing };
+        if !policy::is_replica(name) || !self.zone.silent_hosts.contains(&first.host) {
+            return Entry::Guest(first);
+        }
+        // The successor must have an instance, because any member can give a guest such a name.
+        let workload = name.as_str().rsplit_once('-').and_then(|(workload, _)| workload.parse().ok());
+        let service = workload.and_then(|workload| self.zone.services.get(&workload));
+        let mut healthy = service.into_iter().flat_map(ZoneService::healthy);
+        let successor = healthy.find(|instance| instance.guest() == Some(name.as_str()));
+        let guest = successor.and_then(|instance| self.zone.guest(name, Some(&instance.node_name)));
+        guest.map_or(Entry::EmptyNonTerminal, Entry::Guest)
     }
 
     /// `<service>.<node>` and `<guest>.<node>`: exists if that node publishes the service or hosts the guest.
@@ -185,6 +205,14 @@ impl Authority {
     }
 }
 
+/// The healthy instances. If a Kubernetes Service has the name of a workload, it may select only some of the replicas.
+fn serving(service: &ZoneService) -> Vec<&Instance> {
+    let has = |instance: &Instance, label: &str| instance.labels.contains_key(label);
+    let is_selective = service.healthy().any(|instance| has(instance, ENDPOINT_LABEL));
+    let is_left_out = |instance: &Instance| has(instance, HOST_LABEL) && !has(instance, ENDPOINT_LABEL);
+    service.healthy().filter(|instance| !(is_selective && is_left_out(instance))).collect()
+}
+
 /// A name below a service: its instance on a node (`laptop.web`) or those of a version (`v2.web`). Any other host name
 /// stands for the service itself, so that a service can host several sites by name. This is the wildcard of RFC 4592,
 /// limited to host names.
@@ -194,19 +222,22 @@ fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) ->
         return Entry::Nothing;
     }
     // The version of a replica is its ordinal, and a missing replica must not resolve to another one.
-    if nearest.parse::<u32>().is_ok() && service.instances.iter().any(|instance| instance.guest().is_some()) {
+    let has_replicas = service.instances.iter().any(|instance| instance.guest().is_some());
+    if nearest.parse::<u32>().is_ok() && has_replicas {
         let is_requested =
             |instance: &Instance| instance.version.as_ref().is_some_and(|it| it.as_str() == nearest);
         return selected(service, is_requested).unwrap_or(Entry::Nothing);
     }
     selected(service, |instance| instance.node_name.as_str() == nearest)
         .or_else(|| selected(service, |instance| version_label(instance).as_deref() == Some(nearest)))
+        .or_else(|| selected(service, |instance| host_name(instance) == Some(nearest)))
         .unwrap_or_else(|| {
             // A query for a version that does not exist must not return another version.
             let is_version =
                 nearest.strip_prefix('v').is_some_and(|v| v.starts_with(|c: char| c.is_ascii_digit()));
-            if is_host(nearest) && !is_version {
-                Entry::Instances(service.healthy().collect())
+            let is_replica = has_replicas && nearest.parse().is_ok_and(|name| policy::is_replica(&name));
+            if is_host(nearest) && !is_version && !is_replica {
+                Entry::Instances(serving(service))
             } else {
                 Entry::Nothing
             }
@@ -220,6 +251,11 @@ fn selected(service: &ZoneService, is_chosen: impl Fn(&Instance) -> bool) -> Opt
         return None;
     }
     Some(Entry::Instances(chosen.into_iter().filter(|instance| instance.is_healthy).collect()))
+}
+
+/// The host name of a replica. Older agents only name its guest.
+pub(super) fn host_name(instance: &Instance) -> Option<&str> {
+    instance.labels.get(HOST_LABEL).map(String::as_str).or(instance.guest())
 }
 
 /// A version as a label: `v` and the version, with hyphens for dots and without trailing hyphens.

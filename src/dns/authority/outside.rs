@@ -8,6 +8,8 @@
 //! |---|---|---|
 //! | `com`, `org`, `de`, `lan`, `internal` | every name below it | |
 //! | an ordinary word: `app`, `dev`, `wiki` | the wildcard | the names of instances and guests, such as `0.app` |
+//!
+//! Replicas search even before they try the name itself. Below an ordinary word, they only resolve ordinals.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -17,7 +19,7 @@ use overlay::Instance;
 use platform::host::SHORT_NAMES_LABEL;
 
 use super::Authority;
-use super::entry::version_label;
+use super::entry::{ENDPOINT_LABEL, host_name, version_label};
 
 /// The top-level domains in IANA's list of 2025, without the internationalised ones.
 static DELEGATED: LazyLock<BTreeSet<&str>> =
@@ -32,9 +34,18 @@ const LOCAL_WORDS: [&str; 3] = ["test", "example", "private"];
 /// Length of the domain of a country, in letters.
 const COUNTRY_LENGTH: usize = 2;
 
+/// When a client appends the zone to a name with dots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::dns) enum Search {
+    /// After the name itself has failed.
+    AfterFailure,
+    /// Before it tries the name itself, as with `ndots:5`.
+    First,
+}
+
 impl Authority {
     /// Whether `name` may be a name of another network, to which a client has appended the zone.
-    pub(in crate::dns) fn may_capture(&self, name: &Name) -> bool {
+    pub(in crate::dns) fn may_capture(&self, name: &Name, search: Search) -> bool {
         let labels = self.relative(name).unwrap_or_default();
         let [below @ .., last] = &labels[..] else { return false };
         let last = last.as_str();
@@ -46,7 +57,20 @@ impl Authority {
         if is_country || ORIGINAL.contains(&last) || LOCAL.contains(&last) || last.starts_with("xn--") {
             return true;
         }
+        let is_ordinal = matches!(below, [label] if label.parse::<u32>().is_ok());
+        if search == Search::First && !is_ordinal && (is_delegated || self.is_missing_pod(below, last)) {
+            return true;
+        }
         (is_delegated || LOCAL_WORDS.contains(&last)) && self.is_wildcard(below, last)
+    }
+
+    /// Whether `parent` is a Kubernetes Service, which has no wildcard, and these labels name none of its pods.
+    fn is_missing_pod(&self, below: &[String], parent: &str) -> bool {
+        let service = parent.parse().ok().and_then(|name| self.zone.services.get(&name));
+        let instances = || service.into_iter().flat_map(|service| &service.instances);
+        instances().any(|instance| instance.labels.contains_key(ENDPOINT_LABEL))
+            && !instances().any(|instance| matches!(below, [label] if host_name(instance) == Some(label)))
+            && self.is_wildcard(below, parent)
     }
 
     /// Whether `parent` is a service, and these labels name none of its instances.

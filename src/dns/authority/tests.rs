@@ -1,5 +1,7 @@
 //! The records that are returned for every name and type.
 
+mod replicas;
+
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
@@ -8,7 +10,7 @@ use hickory_proto::rr::rdata::PTR;
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use overlay::{Instance, Zone};
 
-use super::{Answer, Authority};
+use super::{Answer, Authority, Search};
 use crate::dns::domain::Domain;
 use crate::dns::limits::{BROWSED_MAX, INSTANCES_MAX, TXT_LENGTH_MAX};
 use crate::dns::world::{self, RANGES};
@@ -395,7 +397,8 @@ fn exists(authority: &Authority, name: &str) -> bool {
 
 /// Whether a client that searches the zone gets an answer.
 fn exists_for_guests(authority: &Authority, name: &str) -> bool {
-    exists(authority, name) && !authority.may_capture(&named(&format!("{name}.home.internal")))
+    let full = named(&format!("{name}.home.internal"));
+    exists(authority, name) && !authority.may_capture(&full, Search::AfterFailure)
 }
 
 #[test]

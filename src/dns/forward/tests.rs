@@ -1,5 +1,6 @@
 //! The server on loopback, with upstreams played by the test.
 
+mod cluster;
 mod entries;
 
 use std::io::{Read, Write};

@@ -70,6 +70,7 @@ impl Server {
                 fallback: has_fallback.then_some(usual),
                 ..Forward::to(self.forwarder.with_timeout(servers))
             },
+            None if forwarding.is_offline(source) => return Step::Fail(ResponseCode::NXDomain),
             None if is_host || forwarding.is_container(source) || may_leave(question) => Forward::to(usual),
             None => return Step::Fail(ResponseCode::NXDomain),
         };
@@ -90,7 +91,8 @@ impl Server {
         let forwarding = &self.forwarder.forwarding;
         let (domain, servers) = rules.servers_of(&question.name)?;
         let is_everything = domain.iter().len() == 0;
-        if is_everything && (forwarding.uses_exit() || self.is_of_local_network(question)) {
+        let is_confined = forwarding.uses_exit() || forwarding.is_offline(source);
+        if is_everything && (is_confined || self.is_of_local_network(question)) {
             return None;
         }
         match servers {

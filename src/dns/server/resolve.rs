@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use super::Server;
 use super::outside::Forward;
 use crate::dns::LookupRequest;
-use crate::dns::authority::{Answer, Authority, is_supported};
+use crate::dns::authority::{Answer, Authority, Search, is_supported};
 use crate::dns::forward::is_upstream_failure;
 use crate::dns::limits::{ALIAS_TTL_S, LOOKUP_TIMEOUT, STEPS_MAX};
 use crate::dns::message::{Request, Transport};
@@ -49,7 +49,9 @@ impl From<Found> for Step {
 impl Server {
     /// Decides the first step for a client's query.
     pub(super) fn first_step(&self, source: IpAddr, request: &Request, authority: &Authority) -> Step {
-        if self.searches_zone(source) && authority.may_capture(&request.question.name) {
+        let is_replica = self.forwarder.forwarding.is_replica(source);
+        let search = if is_replica { Search::First } else { Search::AfterFailure };
+        if self.searches_zone(source) && authority.may_capture(&request.question.name, search) {
             return Step::Fail(ResponseCode::NXDomain);
         }
         self.step(source, request, authority)
@@ -68,6 +70,11 @@ impl Server {
         let question = &request.question;
         if !is_supported(question) {
             return Step::Answer(Answer::empty(ResponseCode::Refused));
+        }
+        if let Some(names) = self.forwarder.forwarding.cluster_names(source)
+            && let Some(found) = names.find(question, self.domain.apex())
+        {
+            return found.into();
         }
         if let Some(service) = authority.unknown(&question.name) {
             return Step::Members(service);

@@ -75,6 +75,12 @@ impl Reachability {
         self.seen.public(now).or_else(|| self.seen.tentative(now).first().copied())
     }
 
+    /// The addresses at which the internet sees us, even if only one observer has reported them.
+    pub(in crate::node) fn outside(&self, now: Instant) -> Vec<IpAddr> {
+        let all = self.mapped.iter().copied().chain(self.seen.reflexive(now)).chain(self.public(now));
+        all.map(|candidate| candidate.socket_address().ip()).collect()
+    }
+
     /// Whether other nodes can probably dial us.
     pub(crate) fn may_be_dialled(&self) -> bool {
         let is_public =

@@ -16,6 +16,7 @@ mod egress;
 mod reached;
 mod route_dump;
 mod rules;
+mod surroundings;
 mod underlay;
 
 use std::io::{self, ErrorKind};
@@ -36,6 +37,7 @@ use crate::underlay::is_choosable;
 
 pub use configure::InterfaceRepair;
 pub(super) use route_dump::is_route_of_others;
+pub use surroundings::Surroundings;
 pub use underlay::open_underlay;
 
 /// An open netlink socket.

@@ -75,18 +75,30 @@ pub(in crate::linux) fn is_route_of_others(notice: &[u8]) -> bool {
     GatewayRoute::read(notice).is_some()
 }
 
-/// Opens a socket for [`dump`].
+/// Opens a socket for [`exchange`].
 pub(super) fn open() -> io::Result<OwnedFd> {
     Ok(socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?)
 }
 
-/// Lists the routes of the request's address family. It never waits: the kernel writes each part while it is read.
+/// Lists the routes of the request's address family.
 pub(super) fn dump(socket: &OwnedFd, request: RouteMessage) -> io::Result<Vec<RouteMessage>> {
-    let mut request = NetlinkMessage::from(RouteNetlinkMessage::GetRoute(request));
-    request.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
+    let route = |reply| if let RouteNetlinkMessage::NewRoute(route) = reply { Some(route) } else { None };
+    Ok(exchange(socket, RouteNetlinkMessage::GetRoute(request), NLM_F_DUMP)?.into_iter().filter_map(route).collect())
+}
+
+/// Returns the parts of a dump, or the one reply to another request. It never waits: the kernel writes each part while
+/// it is read.
+pub(super) fn exchange(
+    socket: &OwnedFd,
+    request: RouteNetlinkMessage,
+    flags: u16,
+) -> io::Result<Vec<RouteNetlinkMessage>> {
+    let is_dump = flags & NLM_F_DUMP != 0;
+    let mut request = NetlinkMessage::from(request);
+    request.header.flags = NLM_F_REQUEST | flags;
     request.finalize();
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
-    let mut routes = vec![];
+    let mut replies = vec![];
     // An earlier dump may have failed halfway.
     while recv(socket, &mut buffer[..], RecvFlags::DONTWAIT).is_ok() {}
     request.serialize(&mut buffer[..request.buffer_len()]);
@@ -97,12 +109,13 @@ pub(super) fn dump(socket: &OwnedFd, request: RouteMessage) -> io::Result<Vec<Ro
         while let Some(length) = rest.first_chunk().map(|length| u32::from_ne_bytes(*length).max(4) as usize)
         {
             let message = rest.split_off(..length).ok_or(io::ErrorKind::InvalidData)?;
-            if GatewayRoute::read(message).is_some_and(|route| route.leads_to_internet()) {
+            if is_dump && GatewayRoute::read(message).is_some_and(|route| route.leads_to_internet()) {
                 continue;
             }
             match NetlinkMessage::deserialize(message).map(|message| message.payload) {
-                Ok(NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewRoute(route))) => routes.push(route),
-                Ok(NetlinkPayload::Done(_)) => return Ok(routes),
+                Ok(NetlinkPayload::InnerMessage(reply)) if is_dump => replies.push(reply),
+                Ok(NetlinkPayload::InnerMessage(reply)) => return Ok(vec![reply]),
+                Ok(NetlinkPayload::Done(_)) => return Ok(replies),
                 Ok(NetlinkPayload::Error(error)) => return Err(error.to_io()),
                 Ok(_) | Err(_) => {}
             }

@@ -29,7 +29,7 @@ fn name_server() -> UdpSocket {
 }
 
 /// The code of the next response, and its records.
-fn outcome(client: &UdpSocket) -> (u8, Vec<String>) {
+pub(super) fn outcome(client: &UdpSocket) -> (u8, Vec<String>) {
     let response = hear(client).0;
     let answers = Message::from_vec(&response).unwrap().answers;
     (code(&response), answers.iter().map(|record| record.data.to_string()).collect())
@@ -37,7 +37,7 @@ fn outcome(client: &UdpSocket) -> (u8, Vec<String>) {
 
 /// Answers the next query, which must be for `name`, with an address.
 #[track_caller]
-fn answer_next(upstream: &UdpSocket, name: &str) {
+pub(super) fn answer_next(upstream: &UdpSocket, name: &str) {
     let (heard, from) = hear(upstream);
     let mut message = Message::from_vec(&heard).unwrap();
     let asked = message.queries[0].name.clone();

@@ -1,0 +1,79 @@
+//! Distinguishes the internet from this machine and its attached networks.
+//!
+//! Each answer comes from the kernel at that moment, so it holds when addresses change, and needs no firewall.
+
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+use std::sync::{Mutex, PoisonError};
+
+use ipnet::IpNet;
+use rtnetlink::RouteMessageBuilder;
+use rtnetlink::packet_core::NLM_F_DUMP;
+use rtnetlink::packet_route::RouteNetlinkMessage;
+use rtnetlink::packet_route::address::AddressMessage;
+use rtnetlink::packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, RouteType, RouteVia};
+
+use super::{address_of, ip_of, output_of, route_dump};
+
+/// VPNs cover the internet with two routes of this length, which take precedence over a default route.
+const DEFAULT_LENGTH_MAX: u8 = 1;
+
+/// Asks the kernel about destinations. No method waits, and a failure counts as the unsafe answer.
+#[derive(Debug)]
+pub struct Surroundings {
+    socket: Mutex<OwnedFd>,
+    mesh_index: u32,
+}
+
+impl Surroundings {
+    /// `mesh_index` is the index of the node's own interface.
+    ///
+    /// # Errors
+    /// If the process has no free descriptors.
+    pub fn open(mesh_index: u32) -> io::Result<Self> {
+        Ok(Self { socket: Mutex::new(route_dump::open()?), mesh_index })
+    }
+
+    /// Whether packets to an address take a default route or pass a router, outside the mesh. That excludes this
+    /// machine, its neighbours, the router itself, and every address while the kill switch is closed.
+    pub fn is_routed_away(&self, destination: IpAddr) -> bool {
+        let length = IpNet::from(destination).prefix_len();
+        let builder = RouteMessageBuilder::<IpAddr>::new().destination_prefix(destination, length);
+        let Ok(mut request) = builder.map(RouteMessageBuilder::<IpAddr>::build) else { return false };
+        request.header.flags = RouteFlags::FibMatch;
+        let replies = self.ask(RouteNetlinkMessage::GetRoute(request), 0);
+        let Ok([RouteNetlinkMessage::NewRoute(route)]) = replies.as_deref() else { return false };
+        let routers = routers(route);
+        route.header.kind == RouteType::Unicast
+            && output_of(route) != Some(self.mesh_index)
+            && !routers.contains(&destination)
+            && (!routers.is_empty() || route.header.destination_prefix_length <= DEFAULT_LENGTH_MAX)
+    }
+
+    /// Whether an address is in the prefix of one of this machine's addresses. Such a prefix need not have a route.
+    pub fn is_attached(&self, destination: IpAddr) -> bool {
+        let contains = |reply: &RouteNetlinkMessage| {
+            let RouteNetlinkMessage::NewAddress(address) = reply else { return false };
+            address_of(address).is_some_and(|prefix| prefix.contains(&destination))
+        };
+        let replies = self.ask(RouteNetlinkMessage::GetAddress(AddressMessage::default()), NLM_F_DUMP);
+        replies.ok().is_none_or(|replies| replies.iter().any(contains))
+    }
+
+    fn ask(&self, request: RouteNetlinkMessage, flags: u16) -> io::Result<Vec<RouteNetlinkMessage>> {
+        route_dump::exchange(&self.socket.lock().unwrap_or_else(PoisonError::into_inner), request, flags)
+    }
+}
+
+/// The next hops of a route.
+fn routers(route: &RouteMessage) -> Vec<IpAddr> {
+    let hops = attribute!(route, RouteAttribute::MultiPath).into_iter().flatten();
+    let router = |attribute: &RouteAttribute| {
+        if let RouteAttribute::Gateway(address) = attribute {
+            return ip_of(address);
+        }
+        if let RouteAttribute::Via(RouteVia::Inet6(ip)) = attribute { Some((*ip).into()) } else { None }
+    };
+    route.attributes.iter().chain(hops.flat_map(|hop| &hop.attributes)).filter_map(router).collect()
+}
