@@ -15,6 +15,10 @@ pub(crate) const DEPLOY: &str = "deploy";
 pub(crate) const HOST: &str = "host";
 /// The action that lets a node receive the messages of the topics that match a filter.
 pub(crate) const SUBSCRIBE: &str = "subscribe";
+/// The action that lets a node open a wire to a network service.
+pub(crate) const WIRE: &str = "wire";
+/// The action that lets a node provide a network service.
+pub(crate) const OFFER: &str = "offer";
 
 /// The name on which a node needs [`DEPLOY`] to change this object. The settings of a machine affect all
 /// workloads.

@@ -19,11 +19,13 @@ use work_runtime::Runner;
 
 use crate::access::Access;
 use crate::calls::{self, LINK};
+use crate::images::Prefetch;
 use crate::limits::{FETCHES_MAX, LINK_PORT, VWIRE_CALLS_MAX};
 use crate::mirror::{self, Mirror};
 use crate::offer::{self, Survey};
 use crate::pod::Pod;
 use crate::reconcile::Reconciler;
+use crate::services::{self, Services};
 use crate::store::{self, Store};
 use crate::view::Network;
 use crate::{PROGRAM, commands};
@@ -41,9 +43,12 @@ pub(crate) struct Agent {
     pub(crate) access: Access,
     pub(crate) links: Links,
     pub(crate) runner: Runner,
+    pub(crate) services: Services,
     pub(crate) store: watch::Sender<Store>,
     pub(crate) survey: watch::Sender<Survey>,
     pub(crate) pods: RefCell<BTreeMap<String, Rc<Pod>>>,
+    /// The pulls of new revisions, by workload.
+    pub(crate) prefetches: RefCell<BTreeMap<String, Prefetch>>,
     /// The input of the last plan.
     pub(crate) network: watch::Sender<Network>,
     pub(crate) state: watch::Sender<State>,
@@ -61,8 +66,11 @@ pub(crate) struct Settings {
     pub(crate) kube_port: u16,
     pub(crate) kube_secret: String,
     /// The slots, by `uid` and ordinal, that other machines claimed while they had the grant and that may
-    /// have volumes.
+    /// have volumes. A volume claim has the ordinal 0.
     pub(crate) pins: BTreeSet<(NodeId, u64, u32)>,
+    /// [`work_placement::Machine::claims`].
+    #[serde(default)]
+    pub(crate) claims: BTreeMap<u64, u64>,
 }
 
 pub(crate) async fn run(options: &Options) -> Result<()> {
@@ -73,6 +81,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     let kubectl = agent.listen_for_kubectl()?;
     let secret = agent.settings.borrow().kube_secret.clone();
     spawn_local(mirror::follow_daemon(agent.clone()));
+    spawn_local(services::follow(agent.clone()));
     let reconciler = Reconciler::start(agent.clone()).await?;
     let for_links = agent.clone();
     let for_commands = agent.clone();
@@ -80,8 +89,10 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     spawn_local(sdk::listen_on_mesh(agent.node.clone(), LINK_PORT, serve_link));
     spawn_local(work_kube::serve(agent.clone(), kubectl, secret));
     spawn_local(mirror::follow_runner(agent.clone()));
+    spawn_local(crate::internet::follow_offer(agent.clone()));
     spawn_local(offer::survey(agent.clone()));
-    spawn_local(offer::sweep(agent.clone()));
+    spawn_local(crate::volumes::sweep(agent.clone()));
+    spawn_local(crate::schedule::delete_expired(agent.clone()));
     spawn_local(offer::renew(agent.clone()));
     spawn_local(reconciler.run());
     tracing::info!("the agent is ready");
@@ -106,9 +117,11 @@ impl Agent {
             access: Access::new(node.clone()),
             links: Links::new(Peers::new(node.clone(), PROGRAM).await?, LINK),
             runner: Runner { network: options.network.clone() },
+            services: Services::new(),
             store: watch::Sender::new(Store::open(&directory)?),
             survey: watch::Sender::default(),
             pods: RefCell::default(),
+            prefetches: RefCell::default(),
             network: watch::Sender::default(),
             state: watch::Sender::default(),
             wake: Notify::new(),
@@ -172,6 +185,7 @@ mod tests {
         let key = crate::objects::workload_key("db");
         let version = store.current(&key).unwrap();
         assert_eq!(version.workload().unwrap().etcd_members, 3);
+        assert_eq!(version.manifest.encode(), version.text);
         assert!(store.submitted.contains(&key));
         assert!(version.head.founders.iter().any(|founder| founder.disk == settings.disk));
     }

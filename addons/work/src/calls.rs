@@ -15,10 +15,10 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, timeout, timeout_at};
 use work_consensus::owner;
-use work_model::{Attach, Cluster, Error, Key, Manifest, Replica, State, Stream};
+use work_model::{Attach, Cluster, Content, Error, Key, Manifest, Replica, State, Stream};
 use work_placement::Head;
 
-use crate::access::{DEPLOY, HOST};
+use crate::access::{DEPLOY, HOST, scope};
 use crate::agent::Agent;
 use crate::limits::{
     CALL_MAX, CALL_TIMEOUT, DIAL_TIMEOUT, LINK_IDLE, LINK_PORT, LINK_STREAMS_MAX, REPLY_MAX, STREAM_WINDOW,
@@ -26,6 +26,7 @@ use crate::limits::{
 use crate::objects::workload_key;
 use crate::pod;
 use crate::store::Store;
+use crate::validation;
 
 const PROTOCOL: &str = "work:1";
 pub(crate) const LINK: LinkOptions = LinkOptions {
@@ -56,6 +57,10 @@ pub(crate) enum Call {
     Restart(String, u32),
     /// Attaches to a replica. Frames follow the reply.
     Attach(String, u32, Attach),
+    /// Returns the volumes that the caller may see, as JSON.
+    Volumes,
+    /// Deletes the volume with this label.
+    DeleteVolume(String),
 }
 
 /// The reply, and the stream for frames.
@@ -64,6 +69,15 @@ pub(crate) type Answer = Result<(String, Option<Stream>), Error>;
 impl Cluster for Agent {
     fn state(&self) -> watch::Receiver<State> {
         self.state.subscribe()
+    }
+
+    async fn check(&self, key: &Key, content: Option<&Content>) -> Result<(), Error> {
+        self.load_grants().await.map_err(unavailable)?;
+        if !key.name.is_empty() || !self.access.has_any(&self.node.id, &[DEPLOY]) {
+            self.access.require(&self.node.id, DEPLOY, scope(key))?;
+        }
+        let checked = content.map_or(Ok(()), |content| validation::check_submitted(key, content));
+        checked.map_err(|error| Error::Invalid(error.to_string()))
     }
 
     async fn put(&self, key: &Key, manifest: Option<Manifest>) -> Result<(), Error> {
@@ -149,7 +163,9 @@ impl Agent {
                     self.survey.borrow().checks.get(&workload).and_then(|check| check.problem.clone());
                 reply = problem.unwrap_or_default();
             }
-            Call::Restart(workload, ordinal) => find(&workload, ordinal)?.stop(),
+            Call::Restart(workload, ordinal) => find(&workload, ordinal)?.give(pod::Order::Stop),
+            Call::Volumes => reply = serde_json::json!(self.local_volumes(caller).await?).to_string(),
+            Call::DeleteVolume(label) => self.delete_local_volume(caller, &label).await?,
             Call::Attach(workload, ordinal, request) => {
                 let pod = find(&workload, ordinal)?;
                 stream = Some(self.runner.attach(&pod.name, request).await.map_err(unavailable)?);

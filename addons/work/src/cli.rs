@@ -6,9 +6,10 @@ mod quantity;
 
 use anyhow::Result;
 use sdk::{Options, control, print_line};
-use work_model::Offer;
+use work_model::{Internet, Offer};
 
 use crate::commands::{Report, Request};
+use crate::project::{Selection, Volumes};
 use crate::{PROGRAM, agent};
 use definition::Definition;
 
@@ -41,6 +42,16 @@ enum Command {
         #[command(flatten)]
         definition: Definition,
     },
+    /// Start or update the services of a Compose file
+    Up(Selection),
+    /// Delete the services of a Compose file
+    Down {
+        #[command(flatten)]
+        project: Selection,
+        /// Also delete the project's volumes, with their data
+        #[arg(long)]
+        volumes: bool,
+    },
     /// Show workloads, replicas and machines
     List,
     /// Print the output of replicas
@@ -53,6 +64,20 @@ enum Command {
         name: String,
         /// The new number
         replicas: u32,
+    },
+    /// Replace the replicas of a workload, with the current images of its tags
+    Restart {
+        /// The workload
+        name: String,
+    },
+    /// Show the volumes of all machines, or delete one
+    Volumes {
+        /// Delete this volume, with its data
+        #[arg(long, value_name = "VOLUME")]
+        delete: Option<String>,
+        /// The machine of that volume, if several have one
+        #[arg(long, value_name = "NAME", requires = "delete")]
+        machine: Option<String>,
     },
     /// Delete a workload; its volumes remain
     Stop {
@@ -86,8 +111,11 @@ enum Command {
         /// A label that workloads can require
         #[arg(long, value_name = "KEY=VALUE", value_parser = quantity::pair)]
         label: Vec<(String, String)>,
+        /// Keep the replicas from the internet
+        #[arg(long)]
+        no_internet: bool,
         /// End the offer, and stop the replicas on this machine
-        #[arg(long, conflicts_with_all = ["memory", "cpus", "disk", "label"])]
+        #[arg(long, conflicts_with_all = ["memory", "cpus", "disk", "label", "no_internet"])]
         withdraw: bool,
     },
     /// Print a configuration for kubectl
@@ -108,15 +136,28 @@ impl WorkCommand {
                 let name = name.unwrap_or_else(|| name_for(&topic));
                 Request::Run(name, definition.into_workload(Some(topic))?.into())
             }
+            Command::Up(project) => project.up()?,
+            Command::Down { project, volumes } => {
+                project.down(if volumes { Volumes::Delete } else { Volumes::Keep })?
+            }
             Command::List => Request::List(options.screen()),
             Command::Scale { name, replicas } => Request::Scale(name, replicas),
+            Command::Restart { name } => Request::Restart(name),
+            Command::Volumes { delete: None, .. } => Request::Volumes(options.screen()),
+            Command::Volumes { delete: Some(name), machine } => Request::DeleteVolume { name, machine },
             Command::Stop { name } => Request::Stop(name),
             Command::Drain { node, undo } => Request::Drain { node, is_drained: !undo },
             Command::Why { name } => Request::Why(name, options.screen()),
-            Command::Offer { memory, cpus, disk, label, .. } => {
+            Command::Offer { memory, cpus, disk, label, no_internet, .. } => {
+                let internet = if no_internet { Internet::Denied } else { Internet::Direct };
                 let labels = label.into_iter().collect();
-                let offer =
-                    |(memory_bytes, millicpus)| Offer { memory_bytes, millicpus, disk_bytes: disk, labels };
+                let offer = |(memory_bytes, millicpus)| Offer {
+                    memory_bytes,
+                    millicpus,
+                    disk_bytes: disk,
+                    labels,
+                    internet,
+                };
                 Request::Offer(memory.zip(cpus).map(offer))
             }
             Command::Kubeconfig => Request::Kubeconfig,

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use work_consensus::owner;
 use work_model::{
-    Attach, Cluster, Content, Key, Kind, Labels, Machine, Manifest, Offer, Phase, Replica, State, Workload,
+    Attach, Cluster, Content, Internet, Key, Kind, Labels, Machine, Manifest, Mode, Offer, Phase, Replica,
+    State, Workload,
 };
 use work_placement::{Head, Obstacle, Verdict};
 
@@ -19,14 +20,25 @@ use crate::access::{DEPLOY, HOST};
 use crate::agent::Agent;
 use crate::calls::{self, Call};
 use crate::objects::workload_key;
-use crate::validation;
+use crate::{project, validation, volumes};
+
+/// The annotation of `kubectl rollout restart`.
+const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
     Run(String, Box<Workload>),
+    Up(work_compose::Project),
+    Down(String, project::Volumes),
     List(Screen),
     Scale(String, u32),
+    Restart(String),
     Stop(String),
+    Volumes(Screen),
+    DeleteVolume {
+        name: String,
+        machine: Option<String>,
+    },
     Drain {
         node: String,
         is_drained: bool,
@@ -53,9 +65,14 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
     }
     let report = match request {
         Request::Run(name, workload) => run(agent, &name, workload).await,
+        Request::Up(objects) => project::up(agent, objects).await,
+        Request::Down(name, volumes) => project::down(agent, &name, volumes).await,
         Request::List(screen) => Ok(list(agent, screen)),
         Request::Scale(name, replicas) => scale(agent, &name, replicas).await,
+        Request::Restart(name) => restart(agent, &name).await,
         Request::Stop(name) => stop(agent, &name).await,
+        Request::Volumes(screen) => Ok(volumes::list(agent, screen).await),
+        Request::DeleteVolume { name, machine } => volumes::delete(agent, &name, machine.as_deref()).await,
         Request::Drain { node, is_drained } => drain(agent, &node, is_drained).await,
         Request::Why(name, screen) => why(agent, &name, screen).await,
         Request::Offer(share) => offer(agent, share).await,
@@ -86,14 +103,35 @@ async fn run(agent: &Agent, name: &str, mut workload: Box<Workload>) -> Result<R
 }
 
 async fn scale(agent: &Agent, name: &str, replicas: u32) -> Result<Report> {
+    let (key, manifest) = edit(agent, name, |workload| {
+        ensure!(workload.mode == Mode::Replicated, "{name} is a job or a daemon: change it in its file");
+        workload.replicas = replicas;
+        Ok(())
+    })?;
+    submit(agent, key, Some(manifest), format!("Scaled {name} to {replicas}.")).await
+}
+
+async fn restart(agent: &Agent, name: &str) -> Result<Report> {
+    let (key, manifest) = edit(agent, name, |workload| {
+        workload.template.annotations.insert(RESTARTED_AT.into(), jiff::Timestamp::now().to_string());
+        Ok(())
+    })?;
+    submit(agent, key, Some(manifest), format!("Replacing the replicas of {name}.")).await
+}
+
+fn edit(
+    agent: &Agent,
+    name: &str,
+    change: impl FnOnce(&mut Workload) -> Result<()>,
+) -> Result<(Key, Manifest)> {
     let key = agent.require_workload(name)?;
     agent.access.require(&agent.node.id, DEPLOY, name)?;
     let mut manifest =
         agent.manifest(&key).with_context(|| format!("the manifest of {name} has not arrived: try again"))?;
     if let Content::Workload(workload) = &mut manifest.content {
-        workload.replicas = replicas;
+        change(workload)?;
     }
-    submit(agent, key, Some(manifest), format!("Scaled {name} to {replicas}.")).await
+    Ok((key, manifest))
 }
 
 async fn stop(agent: &Agent, name: &str) -> Result<Report> {
@@ -175,9 +213,20 @@ fn list(agent: &Agent, screen: Screen) -> Report {
     let mut workloads = vec![];
     for (Key { name, .. }, object) in &state.objects {
         let Content::Workload(workload) = &object.manifest.content else { continue };
-        let ready =
-            state.replicas.iter().filter(|one| one.workload == *name && one.phase == Phase::Ready).count();
-        rows.push([name.clone(), format!("{ready}/{}", workload.replicas), object.author.clone()]);
+        let replicas = || state.replicas.iter().filter(|one| one.workload == *name);
+        let count = |phase| replicas().filter(|one| one.phase == phase).count();
+        let ready = count(Phase::Ready);
+        let progress = match &workload.mode {
+            Mode::Replicated => format!("{ready}/{}", workload.replicas),
+            Mode::Daemon => format!("{ready}/{}", replicas().count()),
+            Mode::Job(_) if count(Phase::Failed) > 0 => "failed".into(),
+            Mode::Job(_) if count(Phase::Succeeded) > 0 => {
+                format!("{}/{} succeeded", count(Phase::Succeeded), workload.replicas)
+            }
+            Mode::Job(job) => format!("{ready}/{}", workload.replicas.min(job.parallelism)),
+            Mode::Scheduled(_, schedule) => format!("at {}", schedule.cron),
+        };
+        rows.push([name.clone(), progress, object.author.clone()]);
         workloads.push(
             json!({"name": name, "replicas": workload.replicas, "ready": ready, "author": object.author}),
         );
@@ -239,6 +288,11 @@ fn share(offer: Option<&Offer>) -> String {
     if offer.disk_bytes > 0 {
         amounts += &format!(", {} MiB of disk", offer.disk_bytes >> 20);
     }
+    match offer.internet {
+        Internet::Direct => amounts += ", internet",
+        Internet::Denied => amounts += ", no internet",
+        Internet::ThroughExit => {}
+    }
     offer.labels.iter().fold(amounts, |text, (key, value)| format!("{text}, {key}={value}"))
 }
 
@@ -293,7 +347,7 @@ fn replica_table(screen: Screen, replicas: &[Replica]) -> String {
 }
 
 /// A table and an empty line, or nothing if there are no rows.
-fn table<const N: usize>(screen: Screen, headings: [&str; N], rows: Vec<[String; N]>) -> String {
+pub(crate) fn table<const N: usize>(screen: Screen, headings: [&str; N], rows: Vec<[String; N]>) -> String {
     if rows.is_empty() {
         return String::new();
     }

@@ -12,9 +12,17 @@ pub(crate) const ETCD_MEMBERS_DEFAULT: u32 = 3;
 pub(crate) const MEMORY_DEFAULT: u64 = 32 << 20;
 /// CPU time that is reserved for a container that requests none. Most programs are idle.
 pub(crate) const MILLICPUS_DEFAULT: u32 = 10;
+/// The additional replicas during a rollout, as in Kubernetes.
+pub(crate) const SURGE_DEFAULT: work_model::Amount = work_model::Amount::Percent(25);
 
 /// Characters of a workload's name. This leaves room for `work.` and `-etcd-0` in the ID of a wire.
 pub(crate) const WORKLOAD_NAME_MAX: usize = 52;
+/// Characters of a scheduled job's name. Its ordinals have eight digits.
+pub(crate) const SCHEDULED_NAME_MAX: usize = 50;
+/// Characters of a claim's name in the label of its volume, which also has the `uid`.
+pub(crate) const CLAIM_PREFIX_MAX: usize = 40;
+/// Completions of a job. Each keeps its slot, and one machine may have to run all.
+pub(crate) const COMPLETIONS_MAX: u32 = 100;
 /// Characters of other names: two labels, for a name in a namespace.
 pub(crate) const NAME_MAX: usize = 128;
 /// Containers of a replica. Each is a unit of systemd.
@@ -37,8 +45,10 @@ pub(crate) const GENERATION_LEAD: u128 = 1 << 32;
 
 /// Bytes of a record's value. The daemon allows 1040 with the name.
 pub(crate) const RECORD_MAX: usize = 1024;
-/// Heads that a machine publishes. With its slots and leases, they fit the daemon's 256 records.
+/// Heads that a machine publishes. With its slots, volume claims and leases, they fit the daemon's 256 records.
 pub(crate) const HEADS_MAX: usize = 250 - work_placement::limits::SLOTS_MAX;
+/// Volume claims in one record.
+pub(crate) const BINDINGS_PER_RECORD: usize = 25;
 /// Bytes of a machine's labels: half of its lease.
 pub(crate) const LABELS_BYTES_MAX: usize = 512;
 /// Characters of a replica's problem, which shares a record with its slot.
@@ -58,14 +68,43 @@ pub(crate) const RETRY_MAX: Duration = Duration::from_secs(15);
 pub(crate) const PLAN_PAUSE: Duration = Duration::from_millis(100);
 /// Interval for polling facts that raise no event: installed programs and latency.
 pub(crate) const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
-/// A replica without a health check is ready after running this long, so a program that fails at once stops a rollout.
-pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(1);
+/// A replica of `work on` counts as subscribed if its hub has not refused it for this long.
+pub(crate) const SUBSCRIBED_AFTER: Duration = Duration::from_secs(1);
+/// Time for which replicas may stop gracefully after the machine's owner has withdrawn the offer.
+pub(crate) const WITHDRAWAL_GRACE: Duration = Duration::from_secs(10);
+/// Interval for deleting a job whose time to live has passed.
+pub(crate) const EXPIRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval for checking the wires of a pod. Their manager keeps a wire for 30 s after its process has died.
+pub(crate) const WIRE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time for a call to the daemon that must not delay a stop.
 pub(crate) const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for loading the grants of all machines. The daemon may have to evaluate Rego for them.
 pub(crate) const GRANTS_TIMEOUT: Duration = Duration::from_secs(20);
 /// Concurrent changes of wires. The daemon serves 16 calls at a time, and watches and renewals need some.
 pub(crate) const VWIRE_CALLS_MAX: usize = 4;
+
+/// DNS records for replicas. They fit the 4 MiB of a call to the daemon.
+pub(crate) const CLUSTER_RECORDS_MAX: usize = 12_000;
+/// Characters of a DNS name.
+pub(crate) const DNS_NAME_MAX: usize = 253;
+/// Services that get variables in a replica. Each has at least seven, and Linux limits the environment.
+pub(crate) const LINKED_SERVICES_MAX: usize = 256;
+/// Remembered endpoints of clients with affinity. A forgotten client moves only if endpoints were added.
+pub(crate) const AFFINITIES_MAX: usize = 10_000;
+/// Concurrent changes of replicas' firewalls. A new endpoint changes all of them, and each starts a process.
+pub(crate) const FIREWALL_CALLS_MAX: usize = 4;
+/// Node ports of all services. Each has two sockets.
+pub(crate) const NODE_PORTS_MAX: usize = 512;
+/// Connections and UDP clients of all node ports. They use half of the agent's descriptors.
+pub(crate) const NODE_PORT_CLIENTS_MAX: usize = 4096;
+/// UDP clients of one socket. A new one replaces the one that has been idle for longest.
+pub(crate) const UDP_CLIENTS_MAX: usize = 256;
+/// Connections that wait at a node port while the agent plans.
+pub(crate) const NODE_PORT_BACKLOG: i32 = 1024;
+/// Time to connect to one endpoint: enough for a lost packet and a new path.
+pub(crate) const NODE_PORT_DIAL_TIMEOUT: Duration = Duration::from_secs(4);
+/// Endpoints that are tried for one connection, because a machine may have just failed.
+pub(crate) const NODE_PORT_TRIES: usize = 3;
 
 /// The TCP port of links, at the mesh addresses.
 pub(crate) const LINK_PORT: u16 = 7885;

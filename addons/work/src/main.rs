@@ -3,27 +3,41 @@
 //! 1. `cli` sends a request, which `commands` answers. kubectl uses `calls` instead.
 //! 2. `objects` puts the manifest into the `store`, and `records` publishes its head.
 //! 3. Other agents fetch the manifest with `calls`.
-//! 4. `reconcile` gives the planner a `view` of all records, and derives the state that people see.
-//! 5. Each replica of this machine has a task in `pod`, and `guest` keeps it on the mesh.
+//! 4. `reconcile` gives the planner a `view` of all records, and derives the `state` that people see.
+//! 5. Each replica of this machine has a task in `pod`. It gets its `images`, `imports` and `volumes`, and `guest`
+//!    keeps it on the mesh.
+//! 6. `services` turns the `names` of all replicas into a `catalog` for DNS, cluster addresses and `node_ports`.
 
 mod access;
 mod agent;
 mod calls;
+mod catalog;
 mod cli;
 mod commands;
 mod guest;
+mod images;
 mod imports;
+mod internet;
 mod jobs;
 mod limits;
 mod mirror;
+mod names;
+mod node_ports;
 mod objects;
 mod offer;
 mod pod;
+mod program;
+mod project;
 mod reconcile;
 mod records;
+mod schedule;
+mod services;
+mod state;
 mod store;
 mod validation;
 mod view;
+mod volumes;
+mod wires;
 
 /// The name of the socket, the state directory and the namespace of records.
 const PROGRAM: &str = "work";

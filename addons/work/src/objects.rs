@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use sdk::Peer;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use work_model::{Content, Error, Key, Kind, Manifest, NodeId};
+use work_model::{Content, Error, Key, Kind, Labels, Manifest, NodeId};
 use work_placement::Head;
 
 use crate::access::{DEPLOY, HOST, SUBSCRIBE, scope};
@@ -35,6 +35,7 @@ impl Agent {
         self.node.client().map_err(unavailable)?;
         self.load_grants().await.map_err(unavailable)?;
         self.access.require(&self.node.id, DEPLOY, scope(key))?;
+        let manifest = manifest.map(|next| work_kube::with_history(key, self.manifest(key).as_ref(), next));
         let unchanged =
             self.store.borrow().current(key).filter(|old| Some(&old.manifest) == manifest.as_ref()).cloned();
         if let Some(version) = unchanged.filter(|_| !self.orphans().contains_key(key)) {
@@ -43,6 +44,7 @@ impl Agent {
         if manifest.is_some() && !self.store.borrow().exists(key) {
             self.require_free_names(key).await?;
         }
+        manifest.iter().try_for_each(|manifest| self.require_free_ports(key, &manifest.content))?;
         let (head, version) = self.next_version(key, manifest)?;
         self.save(vec![(key.clone(), head.clone(), version)], true).map_err(unavailable)?;
         // The next plan shows the object together with its outdated replicas.
@@ -98,7 +100,7 @@ impl Agent {
     fn next_version(&self, key: &Key, manifest: Option<Manifest>) -> Result<(Head, Option<Version>), Error> {
         let store = self.store.borrow();
         let invalid = |error: anyhow::Error| Error::Invalid(error.to_string());
-        let text = manifest.as_ref().map(serde_json::to_string).transpose().map_err(unavailable)?;
+        let text = manifest.as_ref().map(Manifest::encode);
         let uid = u64::from_be_bytes(sdk::random());
         let now = sdk::unix_time().as_secs();
         let mut head =
@@ -106,7 +108,7 @@ impl Agent {
         head.generation =
             head.generation.max(self.orphans().get(key).map_or(0, |orphan| orphan.generation + 1));
         let Some((manifest, text)) = manifest.zip(text) else { return Ok((head, None)) };
-        validation::check(key, &manifest.content).map_err(invalid)?;
+        validation::check_submitted(key, &manifest.content).map_err(invalid)?;
         if let Content::Workload(workload) = &manifest.content {
             let view = &self.network.borrow().view;
             work_consensus::found(&mut head, workload, self.forbidden(view, &key.name), view)?;
@@ -209,10 +211,10 @@ impl Agent {
             // Signing a head vouches for its imports, which are only checked when the manifest arrives.
             let Some(version) = store.current(key) else { return head.is_gone() };
             let covers = |node: &NodeId| {
-                // Our signature would give an author access to our topics after it has lost the grant to read
+                // Our signature would give an author access to our topics and wires after it has lost the grant for
                 // them.
                 let suffices = |(action, name)| {
-                    (action == SUBSCRIBE && *node == head.author) || self.access.allows(node, action, name)
+                    (action != DEPLOY && *node == head.author) || self.access.allows(node, action, name)
                 };
                 (*node != head.author, node) < (*us != head.author, us)
                     && version.needed_grants().all(suffices)
@@ -271,15 +273,20 @@ impl Agent {
         self.save(vec![(key.clone(), head.clone(), Some(version))], false)
     }
 
-    /// Fails if the signers of a workload have lost the grant for its topic. Work without a signer continues.
+    /// Fails if the signers of a workload have lost the grant for its topic.
     pub(crate) fn require_subscriber(&self, workload: &str, filter: &str) -> Result<()> {
+        self.require_author(workload, SUBSCRIBE, filter)
+    }
+
+    /// Fails if the signers of a workload lack a grant. Work without a signer continues.
+    pub(crate) fn require_author(&self, workload: &str, action: &str, name: &str) -> Result<()> {
         let key = workload_key(workload);
         let signers = self.publishers(|node, of| *of == key && self.access.allows(node, DEPLOY, workload));
         let latest = signers.iter().max_by_key(|((_, head), _)| head.generation);
-        let may_read = |node: &NodeId| self.access.allows(node, SUBSCRIBE, filter);
+        let has_grant = |node: &NodeId| self.access.allows(node, action, name);
         ensure!(
-            latest.is_none_or(|(_, nodes)| nodes.iter().any(may_read)),
-            "its author lacks subscribe:{filter}: grant it, or stop the workload"
+            latest.is_none_or(|(_, nodes)| nodes.iter().any(has_grant)),
+            "its author lacks {action}:{name}: grant it, or stop the workload"
         );
         Ok(())
     }
@@ -297,7 +304,7 @@ impl Agent {
         let is_imported = || self.store.borrow().versions.iter().any(is_needed);
         match key.kind {
             Kind::Service | Kind::Namespace | Kind::Node => self.access.has_any(node, &[DEPLOY, HOST]),
-            Kind::Workload | Kind::ConfigMap | Kind::Secret | Kind::Claim => {
+            Kind::Workload | Kind::ConfigMap | Kind::Secret | Kind::Claim | Kind::Account | Kind::Budget => {
                 hosts(key) || self.access.allows(node, DEPLOY, &key.name) || is_imported()
             }
         }
@@ -305,6 +312,17 @@ impl Agent {
 
     pub(crate) fn manifest(&self, key: &Key) -> Option<Manifest> {
         self.store.borrow().current(key).map(|version| version.manifest.clone())
+    }
+
+    /// The values of a config map or secret, or `None` if it does not exist.
+    pub(crate) fn data(&self, key: &Key) -> Result<Option<Labels>> {
+        match self.manifest(key) {
+            Some(Manifest { content: Content::Data(data), .. }) => Ok(Some(data)),
+            None if self.store.borrow().exists(key) => {
+                bail!("{} has not arrived: switch on a machine that has it", key.name)
+            }
+            _ => Ok(None),
+        }
     }
 
     pub(crate) fn require_workload(&self, name: &str) -> Result<Key> {

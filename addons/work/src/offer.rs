@@ -1,4 +1,4 @@
-//! This machine's offer: its lease, the workloads that it can run, and the volumes that they leave behind.
+//! This machine's offer: its lease, and the workloads that it can run.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,15 +8,13 @@ use std::time::Duration;
 use anyhow::Result;
 use sdk::control::error_text;
 use tokio::time::{Instant, sleep, timeout_at};
-use work_consensus::owner;
-use work_model::{Key, Kind};
+use work_model::Workload;
 use work_placement::limits::{LEASE_S, RENEWAL_S};
 use work_placement::{Offer, Resources};
-use work_runtime::{Action, Request};
+use work_runtime::Request;
 
 use crate::agent::{Agent, update};
 use crate::limits::{IDLE_LEASE_S, RETRY, SURVEY_INTERVAL};
-use crate::objects::workload_key;
 use crate::records::{self, LEASE, Lease};
 
 const PODMAN: &str = "/usr/bin/podman";
@@ -47,13 +45,25 @@ impl Agent {
             has_images: Path::new(PODMAN).exists(),
             has_etcd: work_consensus::is_installed(),
             disk: settings.disk,
+            version: Workload::VERSION,
         });
         let unable = survey.checks.iter().filter(|(_, check)| check.problem.is_some());
-        let mut lease = Lease { offer, unable: unable.map(|(name, _)| name.clone()).collect() };
+        let unable = unable.map(|(name, _)| name.clone()).collect();
+        let mut lease = Lease { offer, unable, architecture: Some(architecture().into()) };
         while !lease.unable.is_empty() && !records::fits(&lease) {
             lease.unable.pop_last();
         }
         lease
+    }
+}
+
+/// The processor as Kubernetes names it.
+fn architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        "x86" => "386",
+        same => same,
     }
 }
 
@@ -81,10 +91,10 @@ pub(crate) async fn renew(agent: Rc<Agent>) {
 /// Checks each new revision, and repeats failed checks from time to time.
 pub(crate) async fn survey(agent: Rc<Agent>) {
     let mut network = agent.network.subscribe();
-    let mut survey = Survey::default();
     let mut due = Instant::now();
     loop {
         drop(agent.settings.subscribe().wait_for(|settings| settings.offer.is_some()).await);
+        let mut survey = agent.survey.borrow().clone();
         if Instant::now() >= due {
             due = Instant::now() + SURVEY_INTERVAL;
             survey.checks.retain(|_, check| check.problem.is_none());
@@ -96,41 +106,18 @@ pub(crate) async fn survey(agent: Rc<Agent>) {
         });
         for (name, program) in programs {
             if !survey.checks.contains_key(&name) {
-                let containers = program.workload.template.containers.clone();
+                let mut containers = program.workload.template.containers.clone();
+                crate::volumes::use_labels(&mut containers, |_| Ok(0)).unwrap_or_default();
                 let result = agent.runner.call::<()>(Request::Check(containers)).await;
                 let problem = result.as_ref().err().map(error_text);
                 survey.checks.extend([(name, Check { revision: program.revision, problem })]);
                 survey.volumes = agent.runner.call(Request::Volumes).await.unwrap_or(survey.volumes);
             }
         }
-        if update(&agent.survey, survey.clone()) {
+        if update(&agent.survey, survey) {
             agent.wake.notify_one();
         }
         let _due = timeout_at(due, network.changed()).await;
-    }
-}
-
-/// Deletes the data of etcd members whose workload is gone.
-pub(crate) async fn sweep(agent: Rc<Agent>) {
-    let mut network = agent.network.subscribe();
-    let mut swept = BTreeMap::new();
-    while network.changed().await.is_ok() {
-        let is_used =
-            |key: &Key| agent.pods.borrow().values().any(|pod| owner(&pod.context.slot.workload) == key.name);
-        let mut gone = agent.store.borrow().heads.clone();
-        gone.retain(|key, head| key.kind == Kind::Workload && head.is_gone() && !is_used(key));
-        if gone == swept {
-            continue;
-        }
-        for pod in agent.runner.call::<Vec<String>>(Request::Volumes).await.unwrap_or_default() {
-            let workload = pod.rsplit_once('-').unwrap_or_default().0;
-            let key = workload_key(owner(workload));
-            let is_garbage = key.name != workload && gone.contains_key(&key) && !is_used(&key);
-            if is_garbage && let Err(error) = agent.runner.act(&pod, Action::RemoveVolumes).await {
-                tracing::warn!("cannot delete the volume of {pod}: {error:#}");
-            }
-        }
-        swept = gone;
     }
 }
 

@@ -1,54 +1,42 @@
-//! The life of one replica on this machine, as a task:
-//!
-//! 1. Join the mesh as a guest (`guest.rs`).
-//! 2. Resolve the imports, and wait for the lock or the etcd ([`Guard`]).
-//! 3. Start the processes. The runtime restarts them.
-//! 4. Withdraw the names, stop the processes and disappear. If the slot remains, the planner starts a new pod.
+//! One replica on this machine. Its task feeds a [`Life`] with what happens, and runs the [`steps`] that it asks for.
 
-use std::cell::{Cell, RefCell};
+mod steps;
+
 use std::collections::BTreeMap;
-use std::future::pending;
 use std::rc::Rc;
+use std::time::Duration;
 
-use anyhow::{Result, bail};
-use sdk::control::error_text;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
-use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep, timeout};
-use work_consensus::{Assignment, Guard};
-use work_model::{Content, Key, Labels, Manifest, PodStatus, Port};
-use work_placement::{Exposure, Founder, Head, Slot, SlotState};
-use work_runtime::Action;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::sleep;
+use work_consensus::{now_ms, owner};
+use work_model::{Key, Labels, Mode, Phase, PodStatus, Port, Template};
+use work_placement::{Exposure, Head, Life, Output, Problem, Report, Slot, Status, Step};
 
 use crate::agent::{Agent, update};
-use crate::limits::{DAEMON_TIMEOUT, PROBLEM_MAX, RETRY, RETRY_MAX, STABLE_AFTER};
-use crate::records::{Claim, Problem, WAITING_PREFIX};
-use crate::view::Program;
-use crate::{guest, imports, jobs};
+use crate::guest;
+use crate::images::Digests;
+use crate::mirror::Mirror;
+use crate::program::Program;
+use crate::records::Claim;
+use steps::{Event, Steps};
 
-#[derive(Default)]
+/// What other tasks see of a replica.
 pub(crate) struct Pod {
     pub(crate) name: String,
     pub(crate) context: Context,
-    /// The context as stored in the runtime. It distinguishes this pod from an earlier pod with the same
-    /// name.
-    saved: String,
     pub(crate) exposure: watch::Sender<Exposure>,
-    is_started: Cell<bool>,
-    is_stopping: watch::Sender<bool>,
-    /// The restart count of its running processes, and the time from which they count as stable.
-    run: Cell<Option<(u32, Instant)>>,
-    is_listed: Cell<bool>,
-    problems: RefCell<BTreeMap<Step, String>>,
+    progress: watch::Sender<(Report, Digests)>,
+    order: watch::Sender<Order>,
 }
 
 /// The data that the next agent needs to take over the pod, even if the manifest has changed.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Context {
     pub(crate) slot: Slot,
     pub(crate) port: Option<Port>,
-    /// The health check, if there is one.
+    /// The daemon's health check, if there is one.
     pub(crate) health: Option<String>,
     pub(crate) labels: Labels,
     #[serde(default)]
@@ -66,6 +54,11 @@ pub(crate) struct Context {
     /// Whether it is the replica of a job.
     #[serde(default)]
     pub(crate) ends: bool,
+    #[serde(default)]
+    failures_max: u32,
+    /// Only the copy in the runtime has them, because the images are pulled after the pod's creation.
+    #[serde(default)]
+    digests: Digests,
     head: Head,
     is_exclusive: bool,
     /// The topic filter and the command.
@@ -73,273 +66,254 @@ pub(crate) struct Context {
     started_unix: u64,
 }
 
-/// The parts that fail and retry independently.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Step {
-    Guest,
-    Runtime,
-    Admission,
-    Jobs,
+/// What should become of a replica. An order is never taken back.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Order {
+    #[default]
+    Run,
+    /// It stops when its clients have moved to other replicas.
+    Drain,
+    Stop,
+}
+
+/// The state of a replica's task.
+struct Driver {
+    agent: Rc<Agent>,
+    pod: Rc<Pod>,
+    life: Life,
+    /// The context as stored in the runtime. It distinguishes this pod from an earlier one with the same name.
+    saved: Option<String>,
+    digests: Digests,
+    /// The result of [`Step::Admit`], until the start.
+    admitted: Option<Box<work_model::Pod>>,
+    /// Each set holds one task. Dropping the set cancels the task.
+    running: BTreeMap<Step, JoinSet<()>>,
 }
 
 pub(crate) fn name(workload: &str, ordinal: u32) -> String {
     format!("{workload}-{ordinal}")
 }
 
-pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>) {
-    let template = &program.workload.template;
-    let port = template.ports.first().copied();
+pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>, started_unix: u64) {
+    let workload = &program.workload;
+    let template = &workload.template;
     let main = &template.containers[0];
-    let health = if template.health.is_empty() { "tcp" } else { &template.health };
+    let hostname = name(Key::split(&slot.workload).0, slot.ordinal);
     let context = Context {
         slot: slot.clone(),
-        port,
-        health: (health != "none" && port.is_some_and(|port| !port.is_udp)).then(|| health.into()),
+        port: template.ports.first().copied(),
+        health: health_check(template).filter(|_| workload.job().is_none()),
         labels: template.labels.clone(),
         port_names: template.port_names.clone(),
-        hostname: (template.hostname.clone())
-            .unwrap_or_else(|| name(Key::split(&slot.workload).0, slot.ordinal)),
+        hostname: template.hostname.clone().unwrap_or(hostname),
         subdomain: template.subdomain.clone(),
         annotations: template.annotations.clone(),
-        guest: None,
-        ends: program.workload.job().is_some(),
+        guest: matches!(workload.mode, Mode::Scheduled(..)).then(|| free_guest(agent, &slot.workload)),
+        ends: workload.job().is_some(),
+        failures_max: workload.job().map_or(0, |job| job.failures_max),
+        digests: Digests::default(),
         head: program.head.clone(),
-        is_exclusive: program.workload.is_exclusive,
+        is_exclusive: workload.is_exclusive,
         job: template.topic.clone().map(|topic| (topic, [&main.command[..], &main.arguments].concat())),
-        started_unix: sdk::unix_time().as_secs(),
+        started_unix,
     };
-    let name = name(&slot.workload, slot.ordinal);
-    let saved = serde_json::json!(context).to_string();
-    tracing::info!("starting {name}");
-    Pod { name, context, saved, ..Pod::default() }.spawn(agent, Some(program));
+    let driver = Driver::new(agent, context);
+    tracing::info!("starting {}", driver.pod.name);
+    driver.spawn(Some(program));
 }
 
 /// Takes over a pod from the runtime. Returns `None` for a pod that was never started.
 pub(crate) fn adopt(agent: &Rc<Agent>, status: &PodStatus) -> Option<()> {
-    let context = serde_json::from_str(&status.context).ok()?;
-    let pod = Pod { name: status.name.clone(), context, saved: status.context.clone(), ..Pod::default() };
-    pod.is_started.set(true);
-    pod.run.set(Some((status.restarts, Instant::now())));
-    pod.observe(agent);
-    pod.spawn(agent, None);
+    let mut driver = Driver::new(agent, serde_json::from_str(&status.context).ok()?);
+    let current = driver.pod.status(status, &agent.mirror.borrow());
+    driver.life = driver.life.adopt(current, now_ms());
+    driver.saved = Some(status.context.clone());
+    driver.spawn(None);
     Some(())
 }
 
+/// Without an explicit check, the daemon checks the first port, unless the runner has a probe.
+fn health_check(template: &Template) -> Option<String> {
+    let has_probe = template.containers.iter().any(|container| container.readiness.is_some());
+    template.ports.first().filter(|port| !port.is_udp)?;
+    match template.health.as_str() {
+        "none" => None,
+        "" => (!has_probe).then(|| "tcp".into()),
+        check => Some(check.into()),
+    }
+}
+
+/// The runs of a schedule reuse the names of guests, because a withdrawn name counts against the node's quota for hours.
+fn free_guest(agent: &Agent, workload: &str) -> String {
+    let pods = agent.pods.borrow();
+    let running = pods.values().filter(|pod| !pod.progress.borrow().0.state.is_finished());
+    let used: Vec<_> = running.filter_map(|pod| pod.context.guest.as_ref()).collect();
+    let free = (0..u32::MAX).map(|number| name(workload, number)).find(|guest| !used.contains(&guest));
+    free.unwrap_or_default()
+}
+
 impl Pod {
-    pub(crate) fn stop(&self) {
-        update(&self.is_stopping, true);
+    pub(crate) fn give(&self, order: Order) {
+        let earlier = *self.order.borrow();
+        if update(&self.order, order.max(earlier)) && earlier == Order::Run {
+            tracing::info!("stopping {}", self.name);
+        }
     }
 
-    /// Updates the state from the runtime and the health check.
-    pub(crate) fn observe(&self, agent: &Rc<Agent>) -> Claim {
-        let mirror = agent.mirror.borrow();
+    pub(crate) fn claim(&self, mirror: &Mirror) -> Claim {
+        let (report, digests) = self.progress.borrow().clone();
         let slot = &self.context.slot;
-        let is_own = |status: &&PodStatus| status.name == self.name && status.context == self.saved;
-        let status = mirror.pods.iter().find(is_own).filter(|_| self.is_started.get());
-        if self.is_listed.replace(status.is_some()) && status.is_none() {
-            self.stop();
-        }
-        let instance = mirror.instances.get(&(slot.workload.clone(), Some(slot.ordinal.to_string())));
-        let is_healthy = instance.is_some_and(|instance| instance.is_healthy) && !*self.is_stopping.borrow();
-        let problem = self.problems.borrow().values().next().cloned().or_else(|| status?.problem.clone());
-        let is_ready =
-            |status| self.is_stable(agent, status) && is_healthy && self.problems.borrow().is_empty();
-        let state = match status {
-            None => SlotState::Waiting,
-            Some(status) if is_ready(status) => SlotState::Ready,
-            Some(_) => SlotState::Starting,
-        };
-        let exposure = match state {
-            SlotState::Ready => Exposure::Ready,
-            SlotState::Starting => Exposure::Started,
-            _ => Exposure::Hidden,
-        };
-        update(&self.exposure, exposure);
         let vwire = mirror.vwires.get(&guest::vwire_id(&self.name));
+        let addresses = vwire.iter().flat_map(|vwire| &vwire.addresses).flat_map(|text| text.parse());
+        // For a member of an etcd, `Stopping` asks for a successor.
+        let is_stopping = *self.order.borrow() != Order::Run && owner(&slot.workload) == slot.workload;
+        let (phase, problem) = match report.problem {
+            Some(Problem::Failure(text)) => (Phase::Failing, Some(text)),
+            Some(Problem::Waiting(text)) => (Phase::Starting, Some(text)),
+            None => (Phase::Starting, None),
+        };
         Claim {
-            slot: Slot { state, ..slot.clone() },
-            addresses: vwire
-                .iter()
-                .flat_map(|vwire| &vwire.addresses)
-                .flat_map(|text| text.parse())
-                .collect(),
+            slot: Slot { state: report.state, failures: report.failures, ..slot.clone() },
+            addresses: addresses.collect(),
             started_unix: self.context.started_unix,
-            restarts: status.map_or(0, |status| status.restarts),
-            problem: problem.map(|text| Problem::from(text.chars().take(PROBLEM_MAX).collect::<String>())),
+            restarts: report.restarts,
+            problem,
+            phase: Some(if is_stopping { Phase::Stopping } else { phase }),
+            digests,
+            exit_code: report.exit_code,
+            finished_unix: None,
         }
     }
 
-    fn is_stable(&self, agent: &Rc<Agent>, status: &PodStatus) -> bool {
-        let begin = || {
-            let agent = agent.clone();
-            let stable = Instant::now() + STABLE_AFTER;
-            spawn_local(async move {
-                tokio::time::sleep_until(stable).await;
-                agent.wake.notify_one();
+    /// Combines the runtime's status with the daemon's health check.
+    fn status(&self, status: &PodStatus, mirror: &Mirror) -> Status {
+        let Context { slot, port, health, ends, .. } = &self.context;
+        let instance = mirror.instances.get(&(slot.workload.clone(), Some(slot.ordinal.to_string())));
+        let is_unhealthy = status.is_running && !instance.is_some_and(|instance| instance.is_healthy);
+        let failed_check =
+            port.zip(health.as_ref()).filter(|_| is_unhealthy).map(|(port, check)| {
+                match check.strip_prefix("http:") {
+                    Some(path) => format!("port {} does not answer GET {path} with success", port.number),
+                    None => format!("port {} does not accept connections", port.number),
+                }
             });
-            (status.restarts, stable)
-        };
-        let known = self.run.get().filter(|(restarts, _)| *restarts == status.restarts);
-        self.run.set(status.is_running.then(|| known.unwrap_or_else(begin)));
-        // After a restart, the health check's result may still be from the earlier process.
-        let is_checked = self.context.health.is_some() && status.restarts == 0;
-        self.run.get().is_some_and(|(_, stable)| is_checked || Instant::now() >= stable)
+        let unready = status.unready.clone().or(failed_check).map(Problem::Waiting);
+        Status {
+            is_running: status.is_running,
+            restarts: status.restarts,
+            exit_code: status.exit_code,
+            problem: status.problem.clone().map(Problem::Failure).or(unready),
+            is_published: *ends || instance.is_some(),
+        }
     }
+}
 
-    fn spawn(self, agent: &Rc<Agent>, program: Option<Rc<Program>>) {
-        let pod = Rc::new(self);
-        let agent = agent.clone();
-        agent.pods.borrow_mut().insert(pod.name.clone(), pod.clone());
-        spawn_local(async move {
-            let mut guard = None;
-            let mut is_stopping = pod.is_stopping.subscribe();
-            let run = async || pod.run(&agent, program.as_deref(), &mut guard).await;
-            tokio::select! {
-                _ = is_stopping.wait_for(|is_stopping| *is_stopping) => tracing::info!("stopping {}", pod.name),
-                reason = pod.retry(&agent, Step::Runtime, run) => tracing::warn!("stopping {}: {reason}", pod.name),
-                () = pod.retry(&agent, Step::Guest, async || guest::keep(&agent, &pod, || pod.recover(&agent, Step::Guest)).await) => {}
-            }
-            pod.remove(&agent, guard).await;
+impl Driver {
+    fn new(agent: &Rc<Agent>, context: Context) -> Self {
+        let life = Life::new(context.ends.then_some(context.failures_max), context.slot.failures);
+        let digests = context.digests.clone();
+        let pod = Rc::new(Pod {
+            name: name(&context.slot.workload, context.slot.ordinal),
+            context,
+            exposure: watch::Sender::default(),
+            progress: watch::Sender::default(),
+            order: watch::Sender::default(),
         });
-    }
-
-    /// Returns the reason why the processes may no longer run. An adopted pod has no `program`.
-    async fn run(
-        &self,
-        agent: &Agent,
-        program: Option<&Program>,
-        guard: &mut Option<Guard>,
-    ) -> Result<String> {
-        let vwire = guest::attached(agent, &self.name).await?;
-        let guard = guard.get_or_insert_with(|| Guard::new(self.assignment(agent, &vwire.domain)));
-        let mut pod = program.map(|program| self.describe(agent, program, vwire)).transpose()?;
-        if let Some(pod) = &mut pod {
-            let report = |reason: &str| {
-                self.problems.borrow_mut().insert(Step::Admission, format!("{WAITING_PREFIX}{reason}"));
-                agent.wake.notify_one();
-            };
-            guard.admit(pod, report).await;
-            self.recover(agent, Step::Admission);
-        }
-        let serve = async {
-            if let Some(pod) = &pod {
-                agent.runner.act(&self.name, Action::Start(pod.clone())).await?;
-            }
-            self.is_started.set(true);
-            self.recover(agent, Step::Runtime);
-            agent.wake.notify_one();
-            self.retry(agent, Step::Jobs, async || self.run_jobs(agent).await).await;
-            pending().await
-        };
-        tokio::select! {
-            biased;
-            failure = serve => failure,
-            reason = guard.hold(async |fence_ms| agent.runner.act(&self.name, Action::Extend(fence_ms)).await) => Ok(reason),
+        Self {
+            agent: agent.clone(),
+            pod,
+            life,
+            saved: None,
+            digests,
+            admitted: None,
+            running: BTreeMap::new(),
         }
     }
 
-    fn assignment(&self, agent: &Agent, domain: &str) -> Assignment {
-        let name = agent.mirror.borrow().node_name.clone();
-        Assignment {
-            workload: self.context.slot.workload.clone(),
-            ordinal: self.context.slot.ordinal,
-            head: self.context.head.clone(),
-            is_exclusive: self.context.is_exclusive,
-            machine: Founder { node: agent.node.id.clone(), name, disk: agent.settings.borrow().disk },
-            domain: domain.into(),
-            directory: agent.directory.clone(),
-            state: agent.state.subscribe(),
-        }
+    /// An adopted pod has no `program`.
+    fn spawn(self, program: Option<Rc<Program>>) {
+        self.publish(now_ms());
+        self.agent.pods.borrow_mut().insert(self.pod.name.clone(), self.pod.clone());
+        spawn_local(self.run(program));
     }
 
-    fn describe(&self, agent: &Agent, program: &Program, vwire: api::Wire) -> Result<work_model::Pod> {
-        let read = |key: &Key| match agent.manifest(key) {
-            Some(Manifest { content: Content::Data(data), .. }) => Ok(Some(data)),
-            None if agent.store.borrow().exists(key) => {
-                bail!("{} has not arrived: switch on a machine that has it", key.name)
-            }
-            _ => Ok(None),
-        };
-        let mut containers = program.workload.template.containers.clone();
-        let slot = &self.context.slot;
-        let identity = [
-            ("HOPMESH_WORKLOAD", slot.workload.clone()),
-            ("HOPMESH_ORDINAL", slot.ordinal.to_string()),
-            ("HOPMESH_NODE", agent.mirror.borrow().node_name.clone()),
-            ("HOPMESH_ADDRESS", vwire.addresses.first().cloned().unwrap_or_default()),
-            ("HOPMESH_DOMAIN", vwire.domain.clone()),
-        ];
-        for container in &mut containers {
-            imports::resolve(container, read)?;
-            container.environment.extend(identity.clone().map(|(name, value)| (name.into(), value)));
-        }
-        if self.context.job.is_some() {
-            containers[0].command = jobs::IDLE.map(Into::into).into();
-            containers[0].arguments = vec![];
-        }
-        let dns = vwire.dns.iter().flat_map(|text| text.parse()).collect();
-        Ok(work_model::Pod {
-            name: self.name.clone(),
-            containers,
-            dns,
-            domain: vwire.domain,
-            fence_ms: None,
-            context: self.saved.clone(),
-            ..work_model::Pod::default()
-        })
-    }
-
-    async fn run_jobs(&self, agent: &Agent) -> Result<()> {
-        let Some((filter, command)) = &self.context.job else { return Ok(()) };
-        let slot = &self.context.slot;
-        agent.require_subscriber(&slot.workload, filter)?;
-        let attach = async |request| {
-            agent.require_subscriber(&slot.workload, filter)?;
-            agent.runner.attach(&self.name, request).await
-        };
-        let recover = async {
-            sleep(STABLE_AFTER).await;
-            self.recover(agent, Step::Jobs);
-            Ok(())
-        };
-        let jobs = jobs::run(&agent.options, &slot.workload, slot.ordinal, filter, command, attach);
-        tokio::try_join!(jobs, recover).map(drop)
-    }
-
-    async fn remove(&self, agent: &Agent, guard: Option<Guard>) {
-        self.stop();
-        agent.wake.notify_one();
-        let _ends_with_the_guest = timeout(DAEMON_TIMEOUT, guest::withdraw(agent, &self.name, &[])).await;
-        self.retry(agent, Step::Runtime, async || agent.runner.act(&self.name, Action::Stop).await).await;
-        if let Some(mut guard) = guard {
-            guard.release().await;
-        }
-        self.retry(agent, Step::Guest, async || agent.close_guest(&self.name).await).await;
-        agent.pods.borrow_mut().remove(&self.name);
-        agent.wake.notify_one();
-    }
-
-    /// Repeats a step until it succeeds. Its last error is the replica's problem.
-    async fn retry<T>(&self, agent: &Agent, step: Step, mut attempt: impl AsyncFnMut() -> Result<T>) -> T {
-        let mut pause = RETRY;
+    async fn run(mut self, program: Option<Rc<Program>>) {
+        // A step waits for something between two events, and each round of the loop takes all events.
+        let (sender, mut events) = mpsc::unbounded_channel();
+        let steps = Rc::new(Steps::new(self.agent.clone(), self.pod.clone(), program, sender));
+        let mut mirror = self.agent.mirror.subscribe();
+        let mut order = self.pod.order.subscribe();
         loop {
-            let problem = match attempt().await {
-                Ok(value) => return value,
-                Err(error) => error_text(&error),
-            };
-            let earlier = self.problems.borrow_mut().insert(step, problem.clone());
-            pause = if earlier.is_some() { RETRY_MAX.min(pause * 2) } else { RETRY };
-            if earlier.as_ref() != Some(&problem) {
-                tracing::warn!("{}: {problem}", self.name);
-                agent.wake.notify_one();
+            let now_ms = now_ms();
+            while let Ok((step, event)) = events.try_recv() {
+                self.handle(step, event, now_ms);
             }
-            sleep(pause).await;
+            self.observe(&mirror.borrow_and_update(), *order.borrow_and_update(), now_ms);
+            let Output::Wait(deadline_ms) = self.act(&steps, now_ms) else { break };
+            self.publish(now_ms);
+            let pause = Duration::from_millis(deadline_ms.unwrap_or(now_ms).saturating_sub(now_ms));
+            tokio::select! {
+                Some((step, event)) = events.recv() => self.handle(step, event, work_consensus::now_ms()),
+                _ = mirror.changed() => {}
+                _ = order.changed() => {}
+                () = sleep(pause), if deadline_ms.is_some() => {}
+            }
+        }
+        self.agent.pods.borrow_mut().remove(&self.pod.name);
+        self.agent.wake.notify_one();
+    }
+
+    fn handle(&mut self, step: Step, event: Event, now_ms: u64) {
+        match event {
+            Event::Succeeded => self.life.handle_success(step),
+            Event::Waiting(reason) => self.life.handle_waiting(step, reason),
+            Event::Pulled(digests) => self.digests = digests,
+            Event::Admitted(pod) => {
+                self.saved = Some(pod.context.clone());
+                self.admitted = Some(pod);
+            }
+            Event::Failed(error) => {
+                if self.life.report(now_ms).problem != Some(Problem::Failure(error.clone())) {
+                    tracing::warn!("{}: {error}", self.pod.name);
+                }
+                self.life.handle_failure(step, error, now_ms);
+            }
         }
     }
 
-    fn recover(&self, agent: &Agent, step: Step) {
-        if self.problems.borrow_mut().remove(&step).is_some() {
-            agent.wake.notify_one();
+    fn observe(&mut self, mirror: &Mirror, order: Order, now_ms: u64) {
+        let is_own =
+            |one: &&PodStatus| one.name == self.pod.name && Some(&one.context) == self.saved.as_ref();
+        let status = mirror.pods.iter().find(is_own).map(|status| self.pod.status(status, mirror));
+        self.life.handle_status(status, now_ms);
+        match order {
+            Order::Run => {}
+            Order::Drain => self.life.handle_drain(now_ms),
+            Order::Stop => self.life.handle_stop(),
+        }
+    }
+
+    /// Begins and cancels steps, and returns the first other output.
+    fn act(&mut self, steps: &Rc<Steps>, now_ms: u64) -> Output {
+        loop {
+            match self.life.poll_output(now_ms) {
+                Output::Begin(step) => {
+                    let mut task = JoinSet::new();
+                    let admitted = self.admitted.take_if(|_| step == Step::Start);
+                    task.spawn_local(steps.clone().perform(step, admitted));
+                    self.running.insert(step, task);
+                }
+                Output::Cancel(step) => drop(self.running.remove(&step)),
+                output @ (Output::Wait(_) | Output::Gone) => return output,
+            }
+        }
+    }
+
+    fn publish(&self, now_ms: u64) {
+        let report = self.life.report(now_ms);
+        update(&self.pod.exposure, report.exposure);
+        if update(&self.pod.progress, (report, self.digests.clone())) {
+            self.agent.wake.notify_one();
         }
     }
 }

@@ -1,8 +1,8 @@
-//! The loop around the planner, and the cluster state that it shows to users and kubectl.
+//! The loop around the planner.
 //!
 //! The loop only starts tasks, so a slow start or fetch never delays a decision.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,16 +10,16 @@ use anyhow::Result;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
-use work_consensus::{now_ms, owner};
-use work_model::{Key, Machine, Object, Offer, Phase, PodStatus, Replica, State};
-use work_placement::{Head, Plan, Planner, Presence, Slot, SlotState, View};
+use work_consensus::now_ms;
+use work_model::{Key, Phase, PodStatus, State};
+use work_placement::{Head, Plan, Planner, Slot, SlotState};
 use work_runtime::{Action, Request};
 
 use crate::agent::{Agent, update};
 use crate::limits::{PLAN_PAUSE, RETRY};
-use crate::objects::workload_key;
-use crate::records::{self, Claim, Problem};
-use crate::{guest, pod};
+use crate::pod::Order;
+use crate::records::{self, Bindings, Claim};
+use crate::{guest, images, pod, state};
 
 pub(crate) struct Reconciler {
     agent: Rc<Agent>,
@@ -28,6 +28,7 @@ pub(crate) struct Reconciler {
     epoch: u64,
     claims: watch::Sender<Vec<Claim>>,
     heads: watch::Sender<Vec<(Key, Head)>>,
+    bindings: watch::Sender<Vec<Bindings>>,
     /// Each set holds one fetch task. Dropping the set cancels the task.
     fetches: BTreeMap<(Key, Head), JoinSet<()>>,
 }
@@ -47,10 +48,12 @@ impl Reconciler {
         let planner = new_planner(&agent, &claims);
         let claims = watch::Sender::new(claims);
         let heads = watch::Sender::default();
-        let mut this = Self { agent, planner, epoch: 0, claims, heads, fetches: BTreeMap::new() };
+        let bindings = watch::Sender::default();
+        let mut this = Self { agent, planner, epoch: 0, claims, heads, bindings, fetches: BTreeMap::new() };
         this.plan(true);
         spawn_local(records::publish(this.agent.clone(), this.claims.subscribe()));
         spawn_local(records::publish(this.agent.clone(), this.heads.subscribe()));
+        spawn_local(records::publish(this.agent.clone(), this.bindings.subscribe()));
         Ok(this)
     }
 
@@ -75,11 +78,16 @@ impl Reconciler {
                 _ = records.changed() => true,
                 _ = grants.changed() => true,
                 _ = mirror.changed() => true,
-                () = sleep(Duration::from_millis(deadline_ms.saturating_sub(now_ms()))) => false,
+                () = sleep(Duration::from_millis(deadline_ms.saturating_sub(now_ms()))) => self.follows_clock(),
             };
             records.mark_unchanged();
             mirror.mark_unchanged();
         }
+    }
+
+    /// Whether the view can change merely because time passes.
+    fn follows_clock(&self) -> bool {
+        self.agent.network.borrow().view.workloads.values().any(|spec| spec.job().is_some())
     }
 
     /// Returns the time of the next plan.
@@ -95,25 +103,81 @@ impl Reconciler {
         if std::mem::replace(&mut self.epoch, epoch) != epoch || agent.node.client().is_err() {
             self.planner = new_planner(agent, &self.claims.borrow());
         }
-        let pods: Vec<_> = agent.pods.borrow().values().map(|pod| pod.observe(agent)).collect();
+        let pods = self.observe();
         let slots: Vec<_> = pods.iter().map(|pod| pod.slot.clone()).collect();
         let plan = self.planner.plan(&agent.network.borrow().view, &slots, now_ms());
         self.apply(&plan);
-        let describe = |slot: Slot| {
-            let details = pods.iter().find(|pod| pod.slot.is_same(&slot)).cloned().unwrap_or_default();
-            let mut claim = Claim { slot, ..details };
-            claim.truncate_problem();
-            claim
-        };
-        if update(&self.claims, plan.slots.into_iter().map(describe).collect()) {
+        let claims = plan.slots.iter().map(|slot| self.describe(slot, &pods, &plan)).collect();
+        if update(&self.claims, claims) {
             agent.wake.notify_one();
         }
-        let replicas = replicas(agent, &self.planner, &self.claims.borrow());
+        update(&self.bindings, Bindings::pages(&agent.settings.borrow().claims));
+        let replicas = state::replicas(agent, &self.planner, &self.claims.borrow());
         if has_changed || replicas != agent.state.borrow().replicas {
-            let objects = objects(agent);
-            update(&agent.state, State { objects, replicas, machines: machines(agent) });
+            let objects = state::objects(agent);
+            update(&agent.state, State { objects, replicas, machines: state::machines(agent) });
         }
         plan.deadline_ms
+    }
+
+    /// The claims of the pods. A pod whose images differ from those of an older replica counts as outdated.
+    fn observe(&self) -> Vec<Claim> {
+        let network = self.agent.network.borrow();
+        let mirror = self.agent.mirror.borrow();
+        let mut claims: Vec<_> = self.agent.pods.borrow().values().map(|pod| pod.claim(&mirror)).collect();
+        for Claim { slot, digests, .. } in &mut claims {
+            let Some(program) = network.programs.get(&slot.workload) else { continue };
+            if slot.revision == program.revision
+                && program.workload.job().is_none()
+                && digests.contradicts(&images::resolved(network.all_claims(), slot, program))
+            {
+                slot.revision = !slot.revision;
+            }
+        }
+        claims
+    }
+
+    /// The record of a slot. Its digests and the result of a job outlast the pod.
+    fn describe(&self, slot: &Slot, pods: &[Claim], plan: &Plan) -> Claim {
+        let earlier = self.earlier_claim(slot).unwrap_or_default();
+        let pod = pods.iter().find(|pod| pod.slot.is_same(slot)).cloned();
+        let mut claim = Claim { slot: slot.clone(), ..pod.unwrap_or_default() };
+        if slot.state.is_finished() && earlier.finished_unix.is_some() {
+            return Claim { slot: slot.clone(), addresses: vec![], ..earlier };
+        } else if slot.state.is_finished() {
+            claim.finished_unix = Some(sdk::unix_time().as_secs());
+        }
+        if claim.digests.is_empty() {
+            claim.digests = earlier.digests;
+        }
+        if claim.started_unix == 0 {
+            claim.started_unix = earlier.started_unix;
+        }
+        let hold = plan.holds.iter().find(|(held, _)| held.is_same(slot)).map(|(_, hold)| hold.to_string());
+        claim.problem = claim.problem.or_else(|| self.delay(slot)).or(hold);
+        claim.phase.get_or_insert(Phase::Starting);
+        claim.truncate_problem();
+        claim
+    }
+
+    /// The last record of a slot, unless it had another revision.
+    fn earlier_claim(&self, slot: &Slot) -> Option<Claim> {
+        let is_same = |old: &Slot| old.is_same(slot) && (old.uid, old.revision) == (slot.uid, slot.revision);
+        self.claims.borrow().iter().find(|old| is_same(&old.slot)).cloned()
+    }
+
+    /// The problem of a slot whose pod has none.
+    fn delay(&self, slot: &Slot) -> Option<String> {
+        let network = self.agent.network.borrow();
+        let spec = network.view.workloads.get(&slot.workload)?;
+        if slot.state == SlotState::Failed {
+            let is_overdue = spec.job().is_some_and(|job| slot.ordinal < job.overdue_below);
+            return Some(
+                if is_overdue { "it has passed its deadline" } else { "its job has failed too often" }.into(),
+            );
+        }
+        let error = self.agent.prefetched(&slot.workload, spec.revision)?.err()?;
+        Some(format!("its update waits: {error}"))
     }
 
     fn apply_heads(&mut self) {
@@ -140,10 +204,21 @@ impl Reconciler {
     fn apply(&self, plan: &Plan) {
         let agent = &self.agent;
         let find = |slot: &Slot| agent.pods.borrow().get(&pod::name(&slot.workload, slot.ordinal)).cloned();
-        plan.stop.iter().filter_map(find).for_each(|pod| pod.stop());
-        for slot in &plan.start {
-            pod::start(agent, slot, agent.network.borrow().programs[&slot.workload].clone());
+        let network = agent.network.borrow();
+        for (slot, pod) in plan.stop.iter().filter_map(|slot| Some((slot, find(slot)?))) {
+            let has_substitute = network.view.is_served_elsewhere(&agent.node.id, slot);
+            pod.give(if has_substitute { Order::Drain } else { Order::Stop });
         }
+        for slot in &plan.start {
+            let program = network.programs[&slot.workload].clone();
+            // The deadline of a job counts from its first attempt.
+            let first = self
+                .earlier_claim(slot)
+                .filter(|old| program.workload.job().is_some() && old.started_unix > 0);
+            let started_unix = first.map_or_else(|| sdk::unix_time().as_secs(), |old| old.started_unix);
+            pod::start(agent, slot, program, started_unix);
+        }
+        agent.prefetch(&plan.slots);
     }
 }
 
@@ -174,100 +249,4 @@ async fn adopt_pods(agent: &Rc<Agent>) -> Result<()> {
 fn new_planner(agent: &Agent, claims: &[Claim]) -> Planner {
     let slots = claims.iter().map(|claim| claim.slot.clone()).collect();
     Planner::new(agent.node.id.clone(), slots, u64::from_be_bytes(sdk::random()), now_ms())
-}
-
-/// The objects that users and kubectl see.
-fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
-    let records = agent.records.borrow();
-    let mut objects = BTreeMap::new();
-    let names: BTreeMap<_, _> = records.values().map(|record| (&record.owner_id, &record.owner)).collect();
-    for (key, version) in &agent.store.borrow().versions {
-        let Head { generation, uid, created_unix, ref author, .. } = version.head;
-        let author = names.get(author).copied().unwrap_or(author).clone();
-        let manifest = version.manifest.clone();
-        objects.insert(key.clone(), Object { manifest, generation, uid, created_unix, author });
-    }
-    objects
-}
-
-fn machines(agent: &Agent) -> Vec<Machine> {
-    let own_disk_bytes = agent.settings.borrow().offer.as_ref().map_or(0, |offer| offer.disk_bytes);
-    let describe = |(id, machine): (&String, &work_placement::Machine)| Machine {
-        name: machine.name.clone(),
-        id: id.clone(),
-        addresses: agent.access.addresses(id),
-        offer: machine.offer.clone().map(|offer| Offer {
-            memory_bytes: offer.capacity.memory_bytes,
-            millicpus: offer.capacity.millicpus,
-            disk_bytes: if *id == agent.node.id { own_disk_bytes } else { 0 },
-            labels: offer.labels,
-        }),
-        is_alive: machine.is_alive,
-        ..Machine::default()
-    };
-    let mut machines: Vec<_> = agent.network.borrow().view.machines.iter().map(describe).collect();
-    machines.sort_by(|a, b| a.name.cmp(&b.name));
-    machines
-}
-
-fn replicas(agent: &Agent, planner: &Planner, own: &[Claim]) -> Vec<Replica> {
-    let network = agent.network.borrow();
-    let store = agent.store.borrow();
-    let others = network.claims.iter().map(|(node, claim)| (node, claim));
-    let claims = others.chain(own.iter().map(|claim| (&agent.node.id, claim)));
-    let claims =
-        claims.filter(|(_, claim)| store.heads.contains_key(&workload_key(owner(&claim.slot.workload))));
-    let mut replicas: Vec<_> =
-        claims.filter_map(|(node, claim)| replica(&network.view, planner, node, claim)).collect();
-    for (name, spec) in &network.view.workloads {
-        let held: BTreeSet<_> =
-            replicas.iter().filter(|one| one.workload == *name).map(|one| one.ordinal).collect();
-        let vacant: Vec<_> = (0..spec.replicas).filter(|ordinal| !held.contains(ordinal)).collect();
-        let is_blocked = |verdict: &work_placement::Verdict| {
-            verdict.obstacle.is_some() && verdict.ordinals.iter().all(|ordinal| held.contains(ordinal))
-        };
-        let is_stuck = !vacant.is_empty() && work_placement::why(&network.view, name).iter().all(is_blocked);
-        let problem = is_stuck.then(|| format!("no machine can run it: see `hopmesh work why {name}`"));
-        let pending = Replica { workload: name.clone(), is_current: true, problem, ..Replica::default() };
-        replicas.extend(vacant.into_iter().map(|ordinal| Replica { ordinal, ..pending.clone() }));
-    }
-    replicas.sort_by(|a, b| (&a.workload, a.ordinal, &a.node).cmp(&(&b.workload, b.ordinal, &b.node)));
-    replicas
-}
-
-fn replica(view: &View, planner: &Planner, node: &str, claim: &Claim) -> Option<Replica> {
-    let slot = &claim.slot;
-    let machine = view.machines.get(node)?;
-    let spec = view.workloads.get(&slot.workload);
-    let is_wanted = !view.gone.contains(&slot.workload)
-        && spec.is_none_or(|spec| spec.uid == slot.uid && slot.ordinal < spec.replicas);
-    let is_kept =
-        is_wanted && spec.is_some_and(|spec| planner.presence(view, spec, node) != Presence::Expired);
-    let problem = claim.problem.as_ref().map(Problem::text);
-    let (phase, problem) = match slot.state {
-        SlotState::Claimed => return None,
-        _ if !machine.is_alive => is_kept.then_some((Phase::Lost, Some("its machine does not answer")))?,
-        SlotState::Parked => {
-            is_wanted.then_some((Phase::Pending, Some("the machine with its volume cannot run it")))?
-        }
-        _ if !is_wanted || slot.is_leaving => (Phase::Stopping, problem),
-        SlotState::Ready => (Phase::Ready, None),
-        SlotState::Waiting | SlotState::Starting => {
-            let has_failed = matches!(claim.problem, Some(Problem::Failure(_)));
-            (if has_failed { Phase::Failing } else { Phase::Starting }, problem)
-        }
-    };
-    Some(Replica {
-        workload: slot.workload.clone(),
-        ordinal: slot.ordinal,
-        node: Some(machine.name.clone()),
-        phase,
-        is_current: spec.is_none_or(|spec| (spec.uid, spec.revision) == (slot.uid, slot.revision)),
-        addresses: claim.addresses.clone(),
-        started_unix: claim.started_unix,
-        restarts: claim.restarts,
-        problem: problem.map(Into::into),
-        revision: slot.revision,
-        ..Replica::default()
-    })
 }

@@ -13,22 +13,26 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tonic::{Code, Status};
-use work_model::Key;
+use work_model::{Key, Phase};
 use work_placement::{Head, Offer, Slot};
 
 use crate::agent::Agent;
-use crate::limits::{PLAN_PAUSE, RECORD_MAX, RETRY, RETRY_MAX};
+use crate::images::Digests;
+use crate::limits::{BINDINGS_PER_RECORD, PLAN_PAUSE, PROBLEM_MAX, RECORD_MAX, RETRY, RETRY_MAX};
 
 /// The name of a machine's [`Lease`].
 pub(crate) const LEASE: &str = "work/lease";
-/// The start of the text of a [`Problem::Waiting`]. It is part of the record format.
-pub(crate) const WAITING_PREFIX: &str = "waiting for etcd: ";
+/// The first agent marks a problem that is no failure with this prefix.
+const OLD_WAITING_PREFIX: &str = "waiting for etcd: ";
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Lease {
     pub(crate) offer: Option<Offer>,
     /// Workloads that the machine's runtime cannot start, as many as fit.
     pub(crate) unable: BTreeSet<String>,
+    /// [`work_model::Machine::architecture`].
+    #[serde(default)]
+    pub(crate) architecture: Option<String>,
 }
 
 /// A slot, with the details of its replica.
@@ -38,46 +42,47 @@ pub(crate) struct Claim {
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) started_unix: u64,
     pub(crate) restarts: u32,
-    pub(crate) problem: Option<Problem>,
+    pub(crate) problem: Option<String>,
+    /// The phase while the replica is not ready. The first agent does not publish it.
+    #[serde(default)]
+    pub(crate) phase: Option<Phase>,
+    #[serde(default)]
+    pub(crate) digests: Digests,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) exit_code: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) finished_unix: Option<u64>,
+}
+
+/// A part of [`work_placement::Machine::claims`].
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Bindings {
+    page: usize,
+    pub(crate) claims: Vec<(u64, u64)>,
 }
 
 impl Claim {
-    /// Shortens the problem's text until the claim fits into a record, or the text is empty.
+    pub(crate) fn unready_phase(&self) -> Phase {
+        let has_failed = self.problem.as_ref().is_some_and(|text| !text.starts_with(OLD_WAITING_PREFIX));
+        let phase =
+            self.phase.filter(|phase| matches!(phase, Phase::Starting | Phase::Failing | Phase::Stopping));
+        phase.unwrap_or(if has_failed { Phase::Failing } else { Phase::Starting })
+    }
+
+    /// Shortens the problem until the claim fits into a record, or the problem is empty.
     pub(crate) fn truncate_problem(&mut self) {
-        while let Some(problem) = &self.problem {
-            let mut text = problem.text().to_owned();
-            if fits(&*self) || text.pop().is_none() {
-                return;
-            }
-            self.problem = Some(Problem::from(text));
-        }
+        self.problem = self.problem.take().map(|text| text.chars().take(PROBLEM_MAX).collect());
+        while !fits(&*self) && self.problem.as_mut().and_then(String::pop).is_some() {}
     }
 }
 
-/// Why a replica is not ready, with the whole text for the user.
-///
-/// A record holds only that text, which agents of all versions read. Its prefix encodes the variant, so
-/// create a problem only with `from`.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-#[serde(from = "String", untagged)]
-pub(crate) enum Problem {
-    /// The replica waits for its lock, or to join its etcd.
-    Waiting(String),
-    /// A step of the replica has failed.
-    Failure(String),
-}
-
-impl Problem {
-    pub(crate) fn text(&self) -> &str {
-        match self {
-            Self::Waiting(text) | Self::Failure(text) => text,
-        }
-    }
-}
-
-impl From<String> for Problem {
-    fn from(text: String) -> Self {
-        if text.starts_with(WAITING_PREFIX) { Self::Waiting(text) } else { Self::Failure(text) }
+impl Bindings {
+    /// The oldest come first, so that a new binding changes only the last record.
+    pub(crate) fn pages(claims: &BTreeMap<u64, u64>) -> Vec<Self> {
+        let mut claims: Vec<_> = claims.clone().into_iter().collect();
+        claims.sort_by_key(|(_, first_use_unix)| *first_use_unix);
+        let pages = claims.chunks(BINDINGS_PER_RECORD).enumerate();
+        pages.map(|(page, claims)| Self { page, claims: claims.into() }).collect()
     }
 }
 
@@ -94,6 +99,14 @@ impl Row for Claim {
 
     fn is_same(&self, other: &Self) -> bool {
         self.slot.is_same(&other.slot)
+    }
+}
+
+impl Row for Bindings {
+    const PREFIX: &str = "work/claims/";
+
+    fn is_same(&self, other: &Self) -> bool {
+        self.page == other.page
     }
 }
 
@@ -181,11 +194,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_problem_is_stored_as_its_text() {
-        for text in ["waiting for etcd: no quorum", "main has ended"] {
-            let json = serde_json::json!(text);
-            assert_eq!(serde_json::json!(Problem::deserialize(&json).unwrap()), json);
-        }
+    fn the_phase_of_an_older_agent_follows_from_its_problem() {
+        let claim = |text: &str| Claim { problem: Some(text.into()), ..Claim::default() };
+        assert_eq!(claim("waiting for etcd: no quorum").unready_phase(), Phase::Starting);
+        assert_eq!(claim("main has ended").unready_phase(), Phase::Failing);
+        assert_eq!(
+            Claim { phase: Some(Phase::Starting), ..claim("pulling") }.unready_phase(),
+            Phase::Starting
+        );
+    }
+
+    #[test]
+    fn the_largest_claim_and_bindings_fit_into_records() {
+        let needs = work_placement::Resources { memory_bytes: u64::MAX, millicpus: u32::MAX };
+        let workload = "w".repeat(crate::limits::WORKLOAD_NAME_MAX);
+        let slot =
+            Slot { workload, ordinal: u32::MAX, uid: u64::MAX, revision: u64::MAX, needs, ..Slot::default() };
+        let digests = vec!["A".repeat(43); crate::limits::CONTAINERS_MAX];
+        let mut claim = Claim {
+            slot,
+            addresses: vec![[255; 4].into(), [255; 16].into()],
+            problem: Some("x".repeat(2000)),
+            digests: serde_json::from_value(digests.into()).unwrap(),
+            finished_unix: Some(u32::MAX.into()),
+            ..Claim::default()
+        };
+        claim.truncate_problem();
+        assert!(fits(&claim) && claim.problem.unwrap().len() > 100);
+        let claims = (0..100).map(|number| (u64::MAX - number, u32::MAX.into())).collect();
+        assert!(Bindings::pages(&claims).iter().all(fits));
     }
 
     #[test]

@@ -57,15 +57,20 @@ impl Version {
 
     pub(crate) fn imports(&self) -> impl Iterator<Item = &Key> {
         let containers = self.workload().into_iter().flat_map(|workload| &workload.template.containers);
-        containers.flat_map(|container| &container.imports).map(|import| &import.from)
+        let logins = self.workload().into_iter().flat_map(|workload| &workload.template.pull_secrets);
+        containers.flat_map(|container| &container.imports).map(|import| &import.from).chain(logins)
     }
 
     /// The grants, as action and name, that the author needs for the data that the workload reads. Otherwise
-    /// a grant for one workload would reveal all secrets, and all topics that its host may read.
+    /// a grant for one workload would reveal all secrets and claims, and all topics and wires that its host may use.
     pub(crate) fn needed_grants(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let topic = self.workload().and_then(|workload| workload.template.topic.as_deref());
-        let imports = self.imports().map(|import| (DEPLOY, import.name.as_str()));
-        imports.chain(topic.map(|topic| (SUBSCRIBE, topic)))
+        let claims = self.workload().into_iter().flat_map(|workload| workload.template.claims());
+        let imports =
+            self.imports().map(|import| import.name.as_str()).chain(claims).map(|name| (DEPLOY, name));
+        let annotations = self.workload().map(|workload| &workload.template.annotations);
+        let wires = annotations.into_iter().flat_map(crate::wires::needed_grants);
+        imports.chain(topic.map(|topic| (SUBSCRIBE, topic))).chain(wires)
     }
 }
 

@@ -2,13 +2,43 @@
 
 use anyhow::{Result, bail, ensure};
 use data_encoding::BASE64;
-use work_model::{Container, Content, Key, Kind, Labels, Workload};
+use work_model::{Container, Content, Key, Kind, Labels, Mode, Role, Workload};
 use work_placement::limits::REPLICAS_MAX;
-use work_runtime::limits::LABEL_MAX;
+use work_runtime::limits::{LABEL_MAX, STOP_GRACE_S_MAX};
 
 use crate::limits::{
-    CONTAINERS_MAX, GRACE_MAX_S, IMPORTS_MAX, LABELS_BYTES_MAX, NAME_MAX, PORTS_MAX, WORKLOAD_NAME_MAX,
+    COMPLETIONS_MAX, CONTAINERS_MAX, GRACE_MAX_S, IMPORTS_MAX, LABELS_BYTES_MAX, NAME_MAX, PORTS_MAX,
+    SCHEDULED_NAME_MAX, WORKLOAD_NAME_MAX,
 };
+use crate::{schedule, volumes};
+
+/// Checks a new manifest, and reports each problem on its own line. Stored manifests need to pass only [`check`].
+pub(crate) fn check_submitted(key: &Key, content: &Content) -> Result<()> {
+    let mut results = vec![check(key, content)];
+    if let Content::Workload(workload) = content {
+        let mut containers = workload.template.containers.clone();
+        volumes::use_labels(&mut containers, |_| Ok(0))?;
+        if results[0].is_ok() {
+            results.push(work_runtime::check::containers(&containers));
+        }
+        let alone = |one: &Container| Container { role: Role::Main, ..one.clone() };
+        let are_valid = containers.iter().filter(|one| check_container(one).is_ok());
+        results.extend(are_valid.map(|one| work_runtime::check::containers(&[alone(one)])));
+        results.extend(containers.iter().map(check_container));
+        results.extend([check_stop_grace(workload), check_mode(&key.name, workload)]);
+        if let Mode::Scheduled(_, schedule) = &workload.mode {
+            results.push(schedule::check(schedule));
+        }
+    }
+    let mut problems = vec![];
+    for problem in results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")) {
+        if !problems.contains(&problem) {
+            problems.push(problem);
+        }
+    }
+    ensure!(problems.is_empty(), problems.join("\n"));
+    Ok(())
+}
 
 pub(crate) fn check(key: &Key, content: &Content) -> Result<()> {
     let is_printable = key.name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/');
@@ -17,8 +47,12 @@ pub(crate) fn check(key: &Key, content: &Content) -> Result<()> {
         "a name has 1 to {NAME_MAX} characters, without spaces or slashes"
     );
     match (key.kind, content) {
-        (Kind::Workload, Content::Workload(workload)) => check_workload(&key.name, workload),
-        (Kind::Service, Content::Service { ports, .. }) => {
+        (Kind::Workload, Content::Workload(workload)) => {
+            crate::wires::check(&workload.template.annotations)?;
+            check_workload(&key.name, workload)
+        }
+        (Kind::Service, Content::Service { ports, options, .. }) => {
+            crate::services::check(ports, options)?;
             let are_valid = ports.iter().all(|(port, target)| port.number > 0 && *target > 0);
             ensure!(
                 are_valid && ports.len() <= PORTS_MAX,
@@ -28,7 +62,7 @@ pub(crate) fn check(key: &Key, content: &Content) -> Result<()> {
         }
         (Kind::ConfigMap | Kind::Secret, Content::Data(data)) => check_base64(data),
         (Kind::Node, Content::Node { labels, .. }) => check_labels(labels),
-        (Kind::Namespace | Kind::Claim, Content::Empty) => Ok(()),
+        (Kind::Namespace | Kind::Claim | Kind::Account | Kind::Budget, Content::Empty) => Ok(()),
         (kind, _) => bail!("this is not the content of a {kind:?}"),
     }
 }
@@ -88,6 +122,25 @@ fn check_workload(name: &str, workload: &Workload) -> Result<()> {
     Ok(())
 }
 
+fn check_stop_grace(workload: &Workload) -> Result<()> {
+    ensure!(
+        workload.template.stop_grace_s <= Some(STOP_GRACE_S_MAX),
+        "a replica may take at most {STOP_GRACE_S_MAX} seconds to stop"
+    );
+    Ok(())
+}
+
+fn check_mode(name: &str, workload: &Workload) -> Result<()> {
+    match workload.mode {
+        Mode::Replicated | Mode::Daemon => {}
+        Mode::Job(_) => {
+            ensure!(workload.replicas <= COMPLETIONS_MAX, "a job has at most {COMPLETIONS_MAX} completions");
+        }
+        Mode::Scheduled(..) => check_name(name, SCHEDULED_NAME_MAX)?,
+    }
+    Ok(())
+}
+
 fn check_container(container: &Container) -> Result<()> {
     check_name(&container.name, LABEL_MAX)?;
     ensure!(
@@ -105,7 +158,8 @@ fn check_container(container: &Container) -> Result<()> {
     for name in container.environment.keys() {
         ensure!(!name.is_empty() && !name.contains(['=', '\0']), "{name:?} is not the name of a variable");
     }
-    container.volumes.values().try_for_each(|volume| check_name(&volume.name, LABEL_MAX))?;
+    let mut own = container.volumes.values().filter(|volume| volume.claim.is_none());
+    own.try_for_each(|volume| check_name(&volume.name, LABEL_MAX))?;
     check_base64(&container.files)
 }
 

@@ -5,13 +5,20 @@ use std::rc::Rc;
 
 use sdk::Records;
 use work_consensus::owner;
-use work_model::{Content, Key, Kind, Manifest, NodeId, Workload};
-use work_placement::{Head, Machine, Resources, Slot, SlotState, Spec, View};
+use work_model::{Content, Key, Kind, Manifest, NodeId};
+use work_placement::{Head, Machine, Slot, SlotState, Spec, View};
 
 use crate::access::HOST;
 use crate::agent::Agent;
-use crate::limits::{MEMORY_DEFAULT, MILLICPUS_DEFAULT};
-use crate::records::{self, Claim, LEASE, Lease};
+use crate::program::Program;
+use crate::records::{self, Bindings, Claim, LEASE, Lease};
+use crate::schedule;
+
+/// Selectors see the processor of a machine under this label.
+pub(crate) const ARCHITECTURE_LABEL: &str = "kubernetes.io/arch";
+
+/// [`crate::agent::Settings::pins`].
+type Pins = BTreeSet<(NodeId, u64, u32)>;
 
 #[derive(Default)]
 pub(crate) struct Network {
@@ -20,13 +27,13 @@ pub(crate) struct Network {
     pub(crate) programs: BTreeMap<String, Rc<Program>>,
     /// The claims of the other machines.
     pub(crate) claims: Vec<(NodeId, Claim)>,
+    own: Vec<Claim>,
 }
 
-/// The current version of a workload, or of the members of its etcd.
-pub(crate) struct Program {
-    pub(crate) head: Head,
-    pub(crate) workload: Workload,
-    pub(crate) revision: u64,
+impl Network {
+    pub(crate) fn all_claims(&self) -> impl Iterator<Item = &Claim> {
+        self.claims.iter().map(|(_, claim)| claim).chain(&self.own)
+    }
 }
 
 impl Agent {
@@ -43,21 +50,26 @@ impl Agent {
             view.machines.insert(record.owner_id.clone(), self.machine(&record.owner, Some(&lease)));
             unable.insert(&record.owner_id, lease.unable);
         }
-        for (record, claim) in self.valid_claims(&records, &programs) {
+        let mut pins = self.remembered_pins(&records);
+        for (record, claim) in self.valid_claims(&records, &programs, &mut pins) {
             let machine = view.machines.entry(record.owner_id.clone());
             machine.or_insert_with(|| self.machine(&record.owner, None)).slots.push(claim.slot.clone());
             claims.push((record.owner_id.clone(), claim));
         }
+        for (record, binding) in self.valid_bindings(&records, &programs, &mut pins) {
+            let machine = view.machines.entry(record.owner_id.clone());
+            machine.or_insert_with(|| self.machine(&record.owner, None)).claims.extend([binding]);
+        }
+        self.save_pins(pins);
         let slots = own.iter().map(|claim| claim.slot.clone()).collect();
         let machine = self.machine(&self.mirror.borrow().node_name, Some(&self.lease()));
-        view.machines.insert(us.clone(), Machine { slots, ..machine });
+        view.machines
+            .insert(us.clone(), Machine { slots, claims: self.settings.borrow().claims.clone(), ..machine });
         for (name, program) in &programs {
-            let mut spec = program.spec(name, self.forbidden(&view, owner(name)));
+            let all = claims.iter().map(|(_, claim)| claim).chain(own);
+            let mut spec = self.spec(name, program, &view, all);
             let others = unable.iter().filter(|(node, names)| **node != us && names.contains(name));
-            let can_run = self.can_run(name, program);
-            spec.unable =
-                others.map(|(node, _)| *node).chain((can_run != Some(true)).then_some(us)).cloned().collect();
-            spec.is_checking = can_run.is_none();
+            spec.unable.extend(others.map(|(node, _)| (*node).clone()));
             view.workloads.insert(name.clone(), spec);
         }
         let slots =
@@ -67,7 +79,31 @@ impl Agent {
             .chain(pods)
             .filter(|name| !programs.contains_key(name) && self.has_latest_version(name))
             .collect();
-        Network { view, programs, claims }
+        Network { view, programs, claims, own: own.into() }
+    }
+
+    /// `unable` lacks the other machines.
+    fn spec<'a>(
+        &self,
+        name: &str,
+        program: &Program,
+        view: &View,
+        all: impl Iterator<Item = &'a Claim>,
+    ) -> Spec {
+        let claims: Vec<_> = all.filter(|claim| claim.slot.uid == program.head.uid).collect();
+        let hosts = view.machines.values().filter(|machine| machine.offer.is_some()).count();
+        let can_run = self.can_run(name, program);
+        let has_images = matches!(self.prefetched(name, program.revision), Some(Ok(_)));
+        let volumes = program.workload.template.claims();
+        Spec {
+            forbidden: self.forbidden(view, owner(name)),
+            unable: (can_run != Some(true)).then(|| self.node.id.clone()).into_iter().collect(),
+            is_checking: can_run.is_none(),
+            mode: schedule::mode(program, &claims, sdk::unix_time().as_secs()),
+            lacks_images: program.needs_images() && !has_images,
+            claims: volumes.map(|claim| (claim.into(), self.claim_uid(claim))).collect(),
+            ..program.spec(name, hosts.try_into().unwrap_or(u32::MAX))
+        }
     }
 
     /// Whether this machine has the last version of a workload, which may be its deletion.
@@ -83,21 +119,60 @@ impl Agent {
         Some(survey.checks.get(name).filter(|check| check.revision == program.revision)?.problem.is_none())
     }
 
+    /// The pins of nodes without records, which a restarted daemon briefly lacks.
+    fn remembered_pins(&self, records: &Records) -> Pins {
+        let owners: BTreeSet<_> = records.keys().map(|(_, owner)| owner).collect();
+        self.settings.borrow().pins.iter().filter(|(node, ..)| !owners.contains(node)).cloned().collect()
+    }
+
+    fn save_pins(&self, mut pins: Pins) {
+        let uids: BTreeSet<_> =
+            self.store.borrow().heads.values().filter(|head| !head.is_gone()).map(|head| head.uid).collect();
+        pins.retain(|(_, uid, _)| uids.contains(uid));
+        let has_changed = pins != self.settings.borrow().pins;
+        if has_changed && let Err(error) = self.change_settings(|settings| settings.pins = pins) {
+            tracing::warn!("{error:#}; check the disk");
+        }
+    }
+
+    /// The volume claims of other machines that may host one of their users, or could when they got them.
+    fn valid_bindings<'a>(
+        &self,
+        records: &'a Records,
+        programs: &BTreeMap<String, Rc<Program>>,
+        pins: &mut Pins,
+    ) -> Vec<(&'a api::Record, (u64, u64))> {
+        let mut users = BTreeMap::<_, Vec<_>>::new();
+        for (name, program) in programs {
+            let uids = program.workload.template.claims().filter_map(|claim| self.claim_uid(claim));
+            uids.for_each(|uid| users.entry(uid).or_default().push(name));
+        }
+        let mut bindings = vec![];
+        for (record, page) in records::rows::<Bindings>(records, |record| record.owner_id != self.node.id) {
+            for binding @ (uid, _) in page.claims {
+                let pin = (record.owner_id.clone(), uid, 0);
+                let may_host = |name: &&String| self.access.allows(&record.owner_id, HOST, name);
+                if users.get(&uid).into_iter().flatten().any(may_host)
+                    || self.settings.borrow().pins.contains(&pin)
+                {
+                    pins.insert(pin);
+                    bindings.push((record, binding));
+                }
+            }
+        }
+        bindings
+    }
+
     /// The claims of other machines that have the grant. A machine that loses the grant keeps the slots of
     /// its volumes, parked.
     fn valid_claims<'a>(
         &self,
         records: &'a Records,
         programs: &BTreeMap<String, Rc<Program>>,
+        pins: &mut Pins,
     ) -> Vec<(&'a api::Record, Claim)> {
-        let earlier = self.settings.borrow().pins.clone();
+        let earlier = &self.settings.borrow().pins;
         let mut claims = vec![];
-        let owners: BTreeSet<_> = records.keys().map(|(_, owner)| owner).collect();
-        let uids: BTreeSet<_> =
-            self.store.borrow().heads.values().filter(|head| !head.is_gone()).map(|head| head.uid).collect();
-        // A restarted daemon briefly lacks the records of other nodes.
-        let mut pins = earlier.clone();
-        pins.retain(|(node, uid, _)| !owners.contains(node) && uids.contains(uid));
         for (record, mut claim) in records::rows::<Claim>(records, |record| record.owner_id != self.node.id) {
             let name = owner(&claim.slot.workload);
             let slot = &claim.slot;
@@ -111,13 +186,8 @@ impl Agent {
                 }
                 claim = Claim { slot: Slot { state: SlotState::Parked, ..claim.slot }, ..Claim::default() };
             }
-            pins.extend((may_pin && uids.contains(&pin.1)).then_some(pin));
+            pins.extend(may_pin.then_some(pin));
             claims.push((record, claim));
-        }
-        if pins != earlier
-            && let Err(error) = self.change_settings(|settings| settings.pins = pins)
-        {
-            tracing::warn!("{error:#}; check the disk");
         }
         claims
     }
@@ -128,7 +198,12 @@ impl Agent {
     }
 
     fn machine(&self, name: &str, lease: Option<&Lease>) -> Machine {
-        let offer = lease.and_then(|lease| lease.offer.clone());
+        let mut offer = lease.and_then(|lease| lease.offer.clone());
+        if let Some((offer, architecture)) =
+            offer.as_mut().zip(lease.and_then(|lease| lease.architecture.clone()))
+        {
+            offer.labels.insert(ARCHITECTURE_LABEL.into(), architecture);
+        }
         let mut machine =
             Machine { name: name.into(), is_alive: lease.is_some(), offer, ..Machine::default() };
         let store = self.store.borrow();
@@ -162,46 +237,5 @@ impl Agent {
             }
         }
         programs
-    }
-}
-
-impl Program {
-    fn new(head: &Head, workload: &Workload) -> Self {
-        let content = records::encode(&(&workload.template, workload.is_exclusive, workload.etcd_members));
-        let hash = ring::digest::digest(&ring::digest::SHA256, &content);
-        let revision = u64::from_be_bytes(*hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes"));
-        Self { head: head.clone(), workload: workload.clone(), revision }
-    }
-
-    fn is_pinned(&self) -> bool {
-        let mut volumes = self.workload.template.containers.iter().flat_map(|one| one.volumes.values());
-        volumes.any(|volume| volume.is_persistent)
-    }
-
-    fn spec(&self, name: &str, forbidden: BTreeSet<NodeId>) -> Spec {
-        let workload = &self.workload;
-        let containers = &self.workload.template.containers;
-        let memory = containers
-            .iter()
-            .map(|one| if one.memory_bytes == 0 { MEMORY_DEFAULT } else { one.memory_bytes });
-        let cpus =
-            containers.iter().map(|one| if one.millicpus == 0 { MILLICPUS_DEFAULT } else { one.millicpus });
-        Spec {
-            uid: self.head.uid,
-            revision: self.revision,
-            replicas: workload.replicas,
-            needs: Resources {
-                memory_bytes: memory.fold(0, u64::saturating_add),
-                millicpus: cpus.fold(0, u32::saturating_add),
-            },
-            selector: workload.selector.clone(),
-            needs_images: containers.iter().any(|one| one.image.is_some()),
-            forbidden,
-            grace_s: workload.grace_s,
-            is_pinned: self.is_pinned(),
-            is_exclusive: workload.is_exclusive,
-            founders: if owner(name) == name { vec![] } else { self.head.founders.clone() },
-            ..Spec::default()
-        }
     }
 }

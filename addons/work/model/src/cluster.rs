@@ -6,13 +6,16 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::{Attach, Key, Labels, Manifest, NodeId, Stream};
+use crate::{Attach, Content, Key, Labels, Manifest, NodeId, Stream};
 
 /// Reads and changes objects.
 #[expect(async_fn_in_trait, reason = "everything runs on one thread")]
 pub trait Cluster {
     /// The current state and its changes.
     fn state(&self) -> watch::Receiver<State>;
+
+    /// Checks that this machine may change an object, and that the content is valid. An empty name stands for any name.
+    async fn check(&self, key: &Key, content: Option<&Content>) -> Result<(), Error>;
 
     /// Replaces an object, or deletes it with `None`. [`Cluster::state`] shows the change when this returns.
     async fn put(&self, key: &Key, manifest: Option<Manifest>) -> Result<(), Error>;
@@ -140,7 +143,7 @@ pub struct Machine {
     pub offer: Option<Offer>,
     /// Whether the machine renews its lease.
     pub is_alive: bool,
-    /// Its processor as Kubernetes names it, such as `amd64`. It is empty if the machine is silent or has an older agent.
+    /// Its processor as Kubernetes names it, such as `amd64`. It is empty without an offer, or with an older agent.
     pub architecture: String,
     /// The [`Object::uid`] of each [`crate::Kind::Claim`] whose volume is on this machine.
     pub claims: Vec<u64>,
@@ -159,4 +162,20 @@ pub struct Offer {
     pub disk_bytes: u64,
     /// The labels that the selectors of workloads match.
     pub labels: Labels,
+    /// How replicas reach the internet. The value is not published, so other machines have the default.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub internet: Internet,
+}
+
+/// How the replicas of a machine reach the internet.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Internet {
+    /// Only if the machine uses an exit or is one. Older offers have this value.
+    #[default]
+    ThroughExit,
+    /// Through the machine's exit if it uses one, or else through its own network.
+    Direct,
+    /// Not at all.
+    Denied,
 }

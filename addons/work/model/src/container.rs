@@ -120,6 +120,9 @@ pub struct Volume {
     /// Whether a volume that is not persistent is kept in memory.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_memory: bool,
+    /// Whether a new volume starts with the files that the image has at its path, as in Docker.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_seeded: bool,
 }
 
 /// When a container runs.
@@ -182,6 +185,9 @@ pub struct Security {
     pub user: Option<u32>,
     /// The group ID. The default is the image's.
     pub group: Option<u32>,
+    /// `USER[:GROUP]`, as numbers or as names of the image. It replaces the image's default.
+    #[serde(skip_serializing_if = "is_default")]
+    pub account: Option<String>,
     /// Supplementary groups.
     pub groups: Vec<u32>,
     /// A supplementary group that also owns the volumes and files.

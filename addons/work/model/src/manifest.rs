@@ -1,6 +1,8 @@
 //! The objects that people submit. A record names each by its digest, and machines fetch the content from each other.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +35,10 @@ pub enum Kind {
     Node,
     /// [`Content::Empty`]: a volume that workloads share. It is created on the machine of the first replica that uses it.
     Claim,
+    /// [`Content::Empty`]: a Kubernetes service account.
+    Account,
+    /// [`Content::Empty`]: a Kubernetes disruption budget.
+    Budget,
 }
 
 /// One version of an object. Its digest is the SHA-256 of its JSON.
@@ -42,6 +48,19 @@ pub struct Manifest {
     pub content: Content,
     /// State of the Kubernetes API, such as the object as kubectl has sent it. Where they differ, `content` applies.
     pub kubernetes: Option<serde_json::Value>,
+}
+
+impl Manifest {
+    /// Its JSON. A workload with later fields gets another tag, because the first agent would ignore some of them.
+    pub fn encode(&self) -> String {
+        let text = serde_json::to_string(self).expect("all our maps have text keys");
+        match &self.content {
+            Content::Workload(workload) if workload.version() > 0 => {
+                text.replacen("workload", "workload2", 1)
+            }
+            _ => text,
+        }
+    }
 }
 
 /// The part of an object that Hopmesh acts on.
@@ -90,6 +109,23 @@ pub struct ServiceOptions {
     pub external_name: Option<String>,
     /// Either empty, or one entry for each port of the service.
     pub ports: Vec<PortOptions>,
+}
+
+/// The DNS domain of services, as in Kubernetes.
+pub const CLUSTER_DOMAIN: &str = "cluster.local";
+/// The prefix of all cluster addresses, and its length. It is reserved (RFC 1112), so no mesh or subnet uses it.
+pub const CLUSTER_RANGE: (Ipv4Addr, u32) = (Ipv4Addr::new(240, 0, 0, 0), 5);
+/// The values of [`PortOptions::node_port`], as in Kubernetes. A deployer cannot take the ports of a machine's own servers.
+pub const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
+
+/// The cluster address of the service with this [`Key::name`]. All versions of the agent must get the same result.
+///
+/// Two names have the same address with a chance of 1 in 134 million. The agent refuses the second one.
+pub fn cluster_address(name: &str) -> Ipv4Addr {
+    let (prefix, length) = CLUSTER_RANGE;
+    let hash = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
+    let bits = u32::from_be_bytes(*hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes"));
+    Ipv4Addr::from_bits(prefix.to_bits() | bits >> length)
 }
 
 /// The details of one port of a service.

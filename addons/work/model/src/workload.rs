@@ -54,7 +54,7 @@ pub struct Template {
     pub health: String,
     /// The labels that the selectors of services match.
     pub labels: Labels,
-    /// Annotations have no effect, except that changing them restarts the replicas.
+    /// Changing an annotation restarts the replicas. Only `networkservicemesh.io` has another effect: it asks for wires.
     pub annotations: Labels,
     /// If set, the first container's command runs once for each message that matches this MQTT filter.
     pub topic: Option<String>,
@@ -76,6 +76,9 @@ pub struct Template {
     /// Time between the request to stop and SIGKILL. The default is 10 s.
     #[serde(skip_serializing_if = "is_default")]
     pub stop_grace_s: Option<u32>,
+    /// Whether the containers get variables such as `REDIS_SERVICE_HOST` for the services of their namespace.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_service_links: bool,
 }
 
 /// How many replicas a workload has, and whether they end.
@@ -102,7 +105,7 @@ pub struct Job {
     pub restart: Restart,
     /// The job fails when its replicas have failed more often than this.
     pub failures_max: u32,
-    /// The job fails this long after its creation or its scheduled time.
+    /// The job, or a scheduled run, fails this long after its first start.
     pub deadline_s: Option<u32>,
     /// The job is deleted this long after its end.
     pub ttl_s: Option<u32>,
@@ -215,7 +218,32 @@ pub struct Resolver {
     pub hosts: Vec<(IpAddr, Vec<String>)>,
 }
 
+impl Template {
+    /// The names of the claims that its volumes use.
+    pub fn claims(&self) -> impl Iterator<Item = &str> {
+        self.containers
+            .iter()
+            .flat_map(|one| one.volumes.values())
+            .filter_map(|volume| volume.claim.as_deref())
+    }
+}
+
 impl Workload {
+    /// The latest result of [`Self::version`].
+    pub const VERSION: u32 = 1;
+
+    /// The first format of manifests that can express this workload. Format 0 is that of the first agent.
+    pub fn version(&self) -> u32 {
+        // Later fields are left out while they have their defaults, so counting the fields is enough.
+        fn has_fields(value: &impl Serialize, count: usize) -> bool {
+            serde_json::json!(value).as_object().is_some_and(|fields| fields.len() == count)
+        }
+        let is_first =
+            |one: &Container| has_fields(one, 11) && one.volumes.values().all(|one| has_fields(one, 2));
+        let template = &self.template;
+        (!(has_fields(self, 6) && has_fields(template, 6) && template.containers.iter().all(is_first))).into()
+    }
+
     /// A hash of everything whose change replaces the replicas. All versions of the agent must get the same result.
     pub fn revision(&self) -> u64 {
         let content = serde_json::to_vec(&(&self.template, self.is_exclusive, self.etcd_members));

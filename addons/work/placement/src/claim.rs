@@ -3,12 +3,12 @@
 
 use crate::holder::hash;
 use crate::limits::{
-    PROVEN_MS, REPLICAS_MAX, SETTLE_MS, WAIT_FULL_MS, WAIT_LATENCY_MS, WAIT_RANDOM_MS, WAIT_SPREAD_MS,
-    WAIT_UNPROVEN_MS, WAIT_VOLUME_MS,
+    PROVEN_MS, REPLICAS_MAX, SETTLE_MS, WAIT_BUSY_MS, WAIT_BUSY_MS_MAX, WAIT_FULL_MS, WAIT_LATENCY_MS,
+    WAIT_RANDOM_MS, WAIT_SPREAD_MS, WAIT_UNPROVEN_MS, WAIT_VOLUME_MS,
 };
 use crate::planner::{Round, Timer};
 use crate::why::{active, obstacle};
-use crate::{Machine, Planner, Presence, Resources, Slot, SlotState, Spec, View};
+use crate::{Machine, Mode, Planner, Presence, Resources, Slot, SlotState, Spec, View};
 
 /// This machine's part of a workload.
 struct LocalAllocation {
@@ -18,13 +18,14 @@ struct LocalAllocation {
     position: usize,
     /// The number of replicas that this machine may take before it leaves slots to others.
     replicas: usize,
+    /// How many more replicas of all workloads this machine has than the emptiest machine that can take one.
+    excess: usize,
 }
 
 impl Planner {
     pub(crate) fn claim(&mut self, round: &mut Round<'_>, name: &str, spec: &Spec) {
-        let mut vacant: Vec<_> = (0..spec.replicas.min(REPLICAS_MAX))
-            .filter(|&ordinal| self.is_vacant(round, name, spec, ordinal))
-            .collect();
+        let mut vacant = self.ordinals(round, name, spec);
+        vacant.retain(|&ordinal| self.is_vacant(round, name, spec, ordinal));
         if vacant.is_empty() {
             return;
         }
@@ -34,15 +35,16 @@ impl Planner {
         // A drain does not separate a slot from its volume.
         let open = Machine { is_cordoned: false, is_drained: false, ..round.machine.clone() };
         // Each machine prefers different ordinals, so that many slots fill in one round.
-        let stride = share.machines.min(spec.replicas as usize);
+        let stride = share.machines.min(spec.replicas as usize).max(1);
         vacant.sort_by_key(|&ordinal| (!is_home(ordinal), (ordinal as usize + share.position) % stride));
-        let wait_ms = self.wait_ms(round, name) + if spec.pins() { WAIT_VOLUME_MS } else { 0 };
+        let busy_ms = (share.excess as u64 * WAIT_BUSY_MS).min(WAIT_BUSY_MS_MAX);
+        let wait_ms = self.wait_ms(round, name) + busy_ms + if spec.pins() { WAIT_VOLUME_MS } else { 0 };
         for ordinal in vacant {
             let spread_ms =
                 if active(&self.slots, name, spec).count() < share.replicas { 0 } else { WAIT_SPREAD_MS };
-            let wait_ms = if is_home(ordinal) { 0 } else { wait_ms + spread_ms };
+            let wait_ms = if is_home(ordinal) || spec.mode == Mode::Daemon { 0 } else { wait_ms + spread_ms };
             let machine = if view.has_volume(name, spec, ordinal) { &open } else { round.machine };
-            if obstacle(name, spec, &self.node, machine, &self.slots).is_some()
+            if obstacle(view, name, spec, &self.node, machine, &self.slots).is_some()
                 || !round.has_lasted(name, Timer::Vacant, wait_ms)
             {
                 return;
@@ -57,6 +59,31 @@ impl Planner {
             });
             round.has_lasted(name, Timer::Claimed(ordinal), SETTLE_MS);
         }
+    }
+
+    /// The ordinals that should have a holder.
+    fn ordinals(&self, round: &mut Round<'_>, name: &str, spec: &Spec) -> Vec<u32> {
+        match &spec.mode {
+            Mode::Replicated => {
+                (0..spec.replicas.min(REPLICAS_MAX)).chain(self.wanted_surge(round, name, spec)).collect()
+            }
+            Mode::Daemon => self.daemon_ordinal(round, name, spec).into_iter().collect(),
+            Mode::Job(job) => self.open_ordinals(round, name, spec, job),
+            Mode::Scheduled(_, runs) => self.open_run(round, name, spec, runs).into_iter().collect(),
+        }
+    }
+
+    /// The machines that lack a replica of a daemon take the unused ordinals in the order of their IDs.
+    fn daemon_ordinal(&self, round: &Round<'_>, name: &str, spec: &Spec) -> Option<u32> {
+        if active(&self.slots, name, spec).next().is_some() {
+            return None;
+        }
+        let earlier = round.view.machines.iter().filter(|(node, _)| **node < self.node);
+        let earlier = earlier.filter(|(node, machine)| {
+            obstacle(round.view, name, spec, node, machine, &machine.slots).is_none()
+        });
+        let used: Vec<_> = self.all_slots(round, name, spec).map(|slot| slot.ordinal).collect();
+        (0..REPLICAS_MAX).filter(|ordinal| !used.contains(ordinal)).nth(earlier.count())
     }
 
     fn is_vacant(&self, round: &mut Round<'_>, name: &str, spec: &Spec, ordinal: u32) -> bool {
@@ -76,7 +103,7 @@ impl Planner {
             return false;
         };
         match view.machines.get(&founder.node).filter(|machine| machine.is_alive) {
-            Some(machine) => obstacle(name, spec, &founder.node, machine, &machine.slots).is_none(),
+            Some(machine) => obstacle(view, name, spec, &founder.node, machine, &machine.slots).is_none(),
             None => self.presence(view, spec, &founder.node) == Presence::Silent,
         }
     }
@@ -85,12 +112,15 @@ impl Planner {
         let mut machines = 1;
         let mut position = 0;
         let mut fewest = usize::MAX;
+        let mut emptiest = usize::MAX;
+        let load = |slots: &[Slot]| slots.iter().filter(|slot| slot.state.is_active()).count();
         for (node, machine) in
             view.machines.iter().filter(|(node, machine)| machine.is_alive && **node != self.node)
         {
             let replicas = active(&machine.slots, name, spec).filter(|slot| !slot.is_leaving).count();
-            if obstacle(name, spec, node, machine, &machine.slots).is_none() {
+            if obstacle(view, name, spec, node, machine, &machine.slots).is_none() {
                 fewest = fewest.min(replicas);
+                emptiest = emptiest.min(load(&machine.slots));
             } else if replicas == 0 {
                 continue;
             }
@@ -98,7 +128,7 @@ impl Planner {
             position += usize::from(*node < self.node);
         }
         let replicas = (spec.replicas as usize / machines).max(fewest.saturating_add(1));
-        LocalAllocation { machines, position, replicas }
+        LocalAllocation { machines, position, replicas, excess: load(&self.slots).saturating_sub(emptiest) }
     }
 
     fn wait_ms(&self, round: &Round<'_>, name: &str) -> u64 {

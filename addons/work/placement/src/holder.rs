@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use crate::{Slot, SlotState, Spec};
+use crate::{Mode, Slot, SlotState, Spec};
 
 /// A machine with a claim to a slot.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -24,14 +24,15 @@ pub enum Presence {
     Expired,
 }
 
-/// The holder among the candidates for one slot. In this order: staying beats leaving, started beats claimed, alive beats silent,
-/// healthy beats unhealthy, and the current revision beats others. The lowest hash breaks a tie.
+/// The holder among the candidates for one slot. In this order: finished beats running, staying beats leaving,
+/// started beats claimed, alive beats silent, healthy beats unhealthy, and the current revision beats others. The lowest hash breaks a tie.
 pub(crate) fn holder<'a>(
     spec: &Spec,
     candidates: impl IntoIterator<Item = Candidate<'a>>,
 ) -> Option<Candidate<'a>> {
     let rank = |Candidate { slot, presence, .. }: &Candidate<'_>| {
         (
+            slot.state.is_finished().then_some(slot.state),
             !slot.is_leaving,
             slot.state != SlotState::Claimed,
             *presence == Presence::Alive,
@@ -47,10 +48,24 @@ pub(crate) fn holder<'a>(
         .max_by(|a, b| rank(a).cmp(&rank(b)).then_with(|| lot(a).cmp(&lot(b))))
 }
 
+/// The holder of one slot, as rollouts and jobs see it.
+pub(crate) struct Held {
+    pub(crate) ordinal: u32,
+    pub(crate) state: SlotState,
+    pub(crate) is_alive: bool,
+    pub(crate) is_current: bool,
+    pub(crate) failures: u32,
+}
+
 impl Candidate<'_> {
     fn counts(&self, spec: &Spec) -> bool {
-        let is_present = self.presence == Presence::Alive
-            || (self.presence == Presence::Silent && self.slot.state != SlotState::Claimed);
+        let is_present = if self.slot.state.is_finished() {
+            // A result outlives its machine, but a job whose template has changed runs again.
+            self.slot.revision == spec.revision || matches!(spec.mode, Mode::Scheduled(..))
+        } else {
+            self.presence == Presence::Alive
+                || (self.presence == Presence::Silent && self.slot.state != SlotState::Claimed)
+        };
         is_present
             && self.slot.uid == spec.uid
             && (spec.pins() || !spec.forbidden.contains(self.node))

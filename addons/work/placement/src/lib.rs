@@ -7,26 +7,32 @@
 //! 3. A [`Slot`] claims one replica. It is permanent, so that it is known during the grace period and can pin a volume.
 //!
 //! The agent collects them in a [`View`]. `holder.rs` gives each slot to one machine, and the [`Planner`] of each machine acts on that.
-//! Views differ during a partition, so a slot can run twice. Exclusive work also needs a [`Lock`].
+//! Each replica that it starts has a [`Life`]. Views differ during a partition, so a slot can run twice. Exclusive work also needs a [`Lock`].
 //!
 //! All times are milliseconds on `CLOCK_BOOTTIME`, which continues while the machine sleeps. They are never compared between machines.
 
 mod claim;
 mod head;
 mod holder;
+mod job;
 mod life;
 pub mod limits;
 mod lock;
 mod planner;
+mod review;
+mod rollout;
 mod view;
 mod why;
 
 pub use head::{Founder, Head, winner};
 pub use holder::Presence;
-pub use life::Exposure;
+pub use job::{Concurrency, Job, Runs};
+pub use life::{Exposure, Life, Output, Problem, Report, Status, Step};
 pub use lock::Lock;
 pub use planner::{Plan, Planner};
-pub use view::{Machine, Offer, Resources, Slot, SlotState, Spec, View};
+pub use review::Hold;
+pub use rollout::Rollout;
+pub use view::{Machine, Mode, Offer, Resources, Slot, SlotState, Spec, View};
 pub use why::{Obstacle, Verdict, founders, why};
 
 /// The ID of a node. Records never name a machine by its address.

@@ -18,6 +18,11 @@ pub const WAIT_RANDOM_MS: u64 = 200;
 /// The extra wait of a machine that already has its share of a workload. Other machines have claimed by then,
 /// even after a collision.
 pub const WAIT_SPREAD_MS: u64 = 6000;
+/// The extra wait for each replica that a machine has more than the emptiest one. It outlasts the head start of the
+/// submitter, which has the manifest first.
+pub const WAIT_BUSY_MS: u64 = 1500;
+/// The longest such wait, in case the emptiest machine does not claim.
+pub const WAIT_BUSY_MS_MAX: u64 = 3 * WAIT_BUSY_MS;
 /// The extra wait for a slot with a volume. It gives the machine that still has the volume time to receive
 /// the workload and claim the slot.
 pub const WAIT_VOLUME_MS: u64 = 4000;
@@ -35,6 +40,8 @@ pub const SLEEP_MS: u64 = LEASE_S as u64 * 1000;
 pub const REPLICAS_MAX: u32 = 1000;
 /// Slots of one machine, as in Kubernetes. Each needs a guest, a service and room in a record.
 pub const SLOTS_MAX: usize = 110;
+/// Volume claims on one machine. They fill four records.
+pub const CLAIMS_MAX: usize = 100;
 /// The highest generation. JSON clients count exactly up to here.
 pub const GENERATION_MAX: u64 = 1 << 53;
 /// A deletion skips this many generations, so that it also beats changes that were made on the other side of a partition.
@@ -46,3 +53,16 @@ pub const LOCK_TTL_MS: u64 = 20_000;
 pub const FENCE_MARGIN_MS: u64 = 5000;
 /// The interval between attempts to take or renew a lock. Several may fail before the fence is reached.
 pub const LOCK_INTERVAL_MS: u64 = 2000;
+
+/// A replica is ready only after running this long, so that a program that fails at once stops a rollout.
+pub const STABLE_MS: u64 = 1000;
+/// Time between withdrawing a replica's names and stopping it: the withdrawal spreads, and DNS answers last 5 s.
+pub const DRAIN_MS: u64 = SETTLE_MS + 5000;
+/// The first pause after a step of a replica has failed. A daemon restarts within a second.
+pub const RETRY_MS: u64 = 500;
+/// The longest such pause. Users wait up to this long after they have fixed the cause.
+pub const RETRY_MS_MAX: u64 = 15_000;
+/// The pause after the first failure of a job, as in Kubernetes. It doubles each time.
+pub const BACKOFF_MS: u64 = 10_000;
+/// The longest such pause, as in Kubernetes.
+pub const BACKOFF_MS_MAX: u64 = 360_000;

@@ -2,15 +2,14 @@
 //!
 //! 1. Note which machines are silent, and whether this one has slept.
 //! 2. Update the machine's slots from its pods.
-//! 3. Keep, start, replace or give up each slot.
+//! 3. Keep, start, replace or give up each slot (`review.rs`).
 //! 4. Claim vacant slots (`claim.rs`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::holder::{Candidate, holder};
-use crate::limits::{CATCH_UP_MS, PLAN_INTERVAL_MS, SETTLE_MS, SLEEP_MS};
-use crate::why::{mismatch, shortage, why};
-use crate::{Machine, NodeId, Presence, Resources, Slot, SlotState, Spec, View};
+use crate::holder::{Candidate, Held, holder};
+use crate::limits::{CATCH_UP_MS, PLAN_INTERVAL_MS, SLEEP_MS};
+use crate::{Hold, Machine, NodeId, Presence, Slot, SlotState, Spec, View};
 
 /// Decides which slots one machine claims, starts and stops.
 #[derive(Debug, Clone)]
@@ -33,6 +32,8 @@ pub struct Plan {
     pub start: Vec<Slot>,
     /// Pods to stop. Plan again when a pod is gone: its next revision starts only then.
     pub stop: Vec<Slot>,
+    /// Slots that cannot start or be replaced yet, with the reason.
+    pub holds: Vec<(Slot, Hold)>,
     /// Plan again at this time, or when an input changes.
     pub deadline_ms: u64,
 }
@@ -43,6 +44,7 @@ pub(crate) enum Timer {
     Vacant,
     Claimed(u32),
     Beaten(u32),
+    Ready(u32),
 }
 
 /// The start time of each condition, by workload. A timer is dropped by the first plan that does not query
@@ -58,7 +60,7 @@ pub(crate) struct Round<'a> {
     others: Vec<(u64, u32, &'a str, &'a Machine, &'a Slot)>,
     earlier: Timers,
     timers: Timers,
-    plan: Plan,
+    pub(crate) plan: Plan,
 }
 
 impl Planner {
@@ -75,8 +77,8 @@ impl Planner {
         }
     }
 
-    /// `pods` lists each pod of this machine until it is gone: its entry from [`Plan::start`], in the state
-    /// `Waiting`, `Starting` or `Ready`. A pod that disappears is started again.
+    /// `pods` lists each pod of this machine until it is gone: its entry from [`Plan::start`], with the state
+    /// and the failures of its [`crate::Report`]. A pod that disappears is started again.
     pub fn plan(&mut self, view: &View, pods: &[Slot], now_ms: u64) -> Plan {
         self.observe(view, now_ms);
         self.adopt(pods);
@@ -135,95 +137,57 @@ impl Planner {
     }
 
     fn adopt(&mut self, pods: &[Slot]) {
-        self.slots.iter_mut().for_each(|slot| slot.state = slot.state.min(SlotState::Waiting));
+        for slot in self.slots.iter_mut().filter(|slot| !slot.state.is_finished()) {
+            slot.state = slot.state.min(SlotState::Waiting);
+        }
         for pod in pods {
             let pod = Slot { state: pod.state.max(SlotState::Waiting), ..pod.clone() };
             match self.slots.iter_mut().find(|slot| slot.is_same(&pod)) {
+                Some(slot) if slot.state.is_finished() => {}
                 Some(slot) => *slot = Slot { is_leaving: slot.is_leaving, ..pod },
                 None => self.slots.push(pod),
             }
         }
     }
 
-    /// Returns the slot if the machine keeps it. During the call, `self.slots` holds only the other slots.
-    fn review(&self, round: &mut Round<'_>, mut slot: Slot, pod: Option<&Slot>) -> Option<Slot> {
-        let view = round.view;
-        let machine = round.machine;
-        let Some(spec) = view.workloads.get(&slot.workload) else {
-            let is_gone = view.gone.contains(&slot.workload);
-            round.plan.stop.extend(pod.filter(|_| is_gone || machine.offer.is_none()).cloned());
-            return (!is_gone && slot.state != SlotState::Claimed).then_some(slot);
-        };
-        let has_volume = spec.is_pinned && slot.uid == spec.uid && slot.state != SlotState::Claimed;
-        let park = |slot| has_volume.then_some(Slot { state: SlotState::Parked, ..slot });
-        if slot.uid != spec.uid
-            || slot.ordinal >= spec.replicas
-            || machine.offer.is_none()
-            || spec.forbidden.contains(&self.node)
-        {
-            round.plan.stop.extend(pod.cloned());
-            return park(slot);
-        }
-        let reserved = Resources::reserved(self.slots.iter().filter(|other| !other.is_leaving));
-        let fits = shortage(spec.needs, machine, reserved).is_none();
-        let is_due = slot.revision != spec.revision
-            && (slot.state != SlotState::Ready || self.is_rolled_out_below(round, spec, &slot));
-        let lacks_capacity = !fits && (is_due || slot.revision == spec.revision);
-        let is_unable = spec.unable.contains(&self.node);
-        let is_stuck = is_unable && !spec.is_checking && (is_due || slot.state != SlotState::Ready);
-        let is_misplaced = mismatch(spec, &self.node, machine).is_some()
-            || (is_stuck && why(view, &slot.workload).iter().any(|other| other.obstacle.is_none()));
-        let is_home = has_volume || view.has_volume(&slot.workload, spec, slot.ordinal);
-        slot.is_leaving = (!is_home || spec.is_etcd()) && (lacks_capacity || is_misplaced);
-        let rival = self
-            .holder(round, spec, &slot.workload, slot.ordinal, Some(&slot))
-            .filter(|holder| holder.node != self.node);
-        // A rival may need the vote of this founder or member in order to join.
-        let may_vote = spec.is_founder(&self.node, slot.ordinal) || (spec.is_etcd() && has_volume);
-        match (pod, rival) {
-            (Some(pod), Some(rival)) => {
-                if yields(spec, &slot, &rival)
-                    && round.has_lasted(&slot.workload, Timer::Beaten(slot.ordinal), SETTLE_MS)
-                {
-                    round.plan.stop.push(pod.clone());
-                    return None;
-                }
-            }
-            (Some(pod), None) if is_due && fits && !is_unable && !slot.is_leaving => {
-                round.plan.stop.push(pod.clone())
-            }
-            (Some(_), None) => {}
-            (None, Some(_)) if !may_vote => return None,
-            (None, None) if (slot.is_leaving || !fits) && !may_vote => return park(slot),
-            (None, _) => {
-                if slot.state != SlotState::Claimed
-                    || round.has_lasted(&slot.workload, Timer::Claimed(slot.ordinal), SETTLE_MS)
-                {
-                    slot.revision = spec.revision;
-                    slot.needs = spec.needs;
-                    slot.state = SlotState::Waiting;
-                    round.plan.start.push(slot.clone());
-                }
-            }
-        }
-        Some(slot)
-    }
-
-    /// Whether all lower ordinals are healthy in the current revision.
-    fn is_rolled_out_below(&self, round: &mut Round<'_>, spec: &Spec, slot: &Slot) -> bool {
-        (0..slot.ordinal).rev().all(|ordinal| {
-            let holder =
-                self.holder(round, spec, &slot.workload, ordinal, self.slot(&slot.workload, ordinal));
-            holder.is_some_and(|one| {
-                one.presence == Presence::Alive
-                    && one.slot.state == SlotState::Ready
-                    && one.slot.revision == spec.revision
-            })
-        })
-    }
-
     pub(crate) fn slot(&self, workload: &str, ordinal: u32) -> Option<&Slot> {
         self.slots.iter().find(|slot| slot.ordinal == ordinal && slot.workload == workload)
+    }
+
+    /// The holders of all slots of a workload, by ordinal. `reviewed` is the slot that `self.slots` lacks.
+    pub(crate) fn holders(
+        &self,
+        round: &mut Round<'_>,
+        name: &str,
+        spec: &Spec,
+        reviewed: Option<&Slot>,
+    ) -> Vec<Held> {
+        let own = self.slots.iter().chain(reviewed).filter(|slot| slot.workload == name);
+        let mut ordinals = BTreeSet::from_iter(own.clone().map(|slot| slot.ordinal));
+        ordinals.extend(round.others_of(name, spec).map(|(_, slot)| slot.ordinal));
+        let held = |ordinal| {
+            let holder =
+                self.holder(round, spec, name, ordinal, own.clone().find(|slot| slot.ordinal == ordinal))?;
+            Some(Held {
+                ordinal,
+                state: holder.slot.state,
+                is_alive: holder.presence == Presence::Alive,
+                is_current: holder.slot.revision == spec.revision,
+                failures: holder.slot.failures,
+            })
+        };
+        ordinals.into_iter().filter_map(held).collect()
+    }
+
+    /// All slots of a workload, including duplicates and those of machines that are gone.
+    pub(crate) fn all_slots<'a>(
+        &'a self,
+        round: &'a Round<'_>,
+        name: &'a str,
+        spec: &'a Spec,
+    ) -> impl Iterator<Item = &'a Slot> {
+        let own = self.slots.iter().filter(move |slot| slot.uid == spec.uid && slot.workload == name);
+        round.others_of(name, spec).map(|(_, slot)| slot).chain(own)
     }
 
     /// The holder among the other machines and `own`. If the holder is silent, the next plan is due when its
@@ -254,25 +218,14 @@ impl Planner {
     }
 }
 
-/// Whether a pod must stop in favour of the holder of its slot. A healthy pod serves until the holder is
-/// healthy, unless the holder needs the pod's lock.
-fn yields(spec: &Spec, slot: &Slot, holder: &Candidate<'_>) -> bool {
-    let needed = match slot.state {
-        // Only etcd knows its members. A healthy pod is still a member, and any other pod may be one until
-        // its rival is healthy.
-        SlotState::Ready if spec.is_etcd() => return false,
-        SlotState::Waiting | SlotState::Starting if spec.is_etcd() => SlotState::Ready,
-        SlotState::Ready if !spec.is_exclusive => SlotState::Ready,
-        SlotState::Claimed
-        | SlotState::Parked
-        | SlotState::Waiting
-        | SlotState::Starting
-        | SlotState::Ready => SlotState::Waiting,
-    };
-    holder.presence == Presence::Alive && holder.slot.state >= needed
-}
-
 impl Round<'_> {
+    /// The slots that other machines have of a workload.
+    pub(crate) fn others_of(&self, name: &str, spec: &Spec) -> impl Iterator<Item = (&Machine, &Slot)> {
+        let first = self.others.partition_point(|other| other.0 < spec.uid);
+        let others = self.others[first..].iter().take_while(move |other| other.0 == spec.uid);
+        others.map(|(.., machine, slot)| (*machine, *slot)).filter(move |(_, slot)| slot.workload == name)
+    }
+
     /// Whether a condition has held in all plans for `duration_ms`. If not, schedules a plan for that time.
     pub(crate) fn has_lasted(&mut self, workload: &str, timer: Timer, duration_ms: u64) -> bool {
         let key = (workload.to_owned(), timer);

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Founder, Labels, NodeId};
+use crate::holder::hash;
+use crate::{Founder, Job, Labels, NodeId, Rollout, Runs};
 
 /// The input of all decisions.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -51,6 +52,38 @@ pub struct Spec {
     pub is_exclusive: bool,
     /// Only for the members of an etcd: the first machine of each slot. Members never share a machine, and are never pinned.
     pub founders: Vec<Founder>,
+    /// Which slots exist.
+    pub mode: Mode,
+    /// How a new revision replaces the replicas.
+    pub rollout: Rollout,
+    /// Time for which a new replica must be ready before the rollout continues.
+    pub min_ready_ms: u64,
+    /// Whether this machine still lacks the images of this revision.
+    pub lacks_images: bool,
+    /// Whether a replica first starts when all lower ordinals are ready.
+    pub starts_in_order: bool,
+    /// Whether a machine runs at most one replica.
+    pub is_one_per_machine: bool,
+    /// Other workloads, each with the state that one of its slots must have reached before a replica first starts.
+    pub dependencies: Vec<(String, SlotState)>,
+    /// The volume claims by name, each with its `uid` if it exists. All users of a claim run on the machine that has it.
+    pub claims: BTreeMap<String, Option<u64>>,
+    /// The lowest [`Offer::version`] that understands the manifest.
+    pub version: u32,
+}
+
+/// Which slots a workload has.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub enum Mode {
+    /// The ordinals below [`Spec::replicas`], and the next ones during a rollout.
+    #[default]
+    Replicated,
+    /// One on each machine that can run it, even if that is drained.
+    Daemon,
+    /// The ordinals below [`Spec::replicas`], until each has succeeded.
+    Job(Job),
+    /// One for each run. Its ordinal is the scheduled time.
+    Scheduled(Job, Runs),
 }
 
 /// An amount of memory and processor time.
@@ -77,6 +110,8 @@ pub struct Machine {
     pub is_drained: bool,
     /// The machine's last [`crate::Plan::slots`], even if it is silent.
     pub slots: Vec<Slot>,
+    /// The `uid` of each volume claim whose data is on this machine, with the Unix time of its first use.
+    pub claims: BTreeMap<u64, u64>,
 }
 
 /// The share of a machine that its owner contributes.
@@ -92,6 +127,9 @@ pub struct Offer {
     pub has_etcd: bool,
     /// A random number that the agent creates with its state directory, and keeps there.
     pub disk: u64,
+    /// The latest format of manifests that the agent reads. The first one is 0.
+    #[serde(default)]
+    pub version: u32,
 }
 
 /// One machine's claim to one replica.
@@ -111,6 +149,9 @@ pub struct Slot {
     pub state: SlotState,
     /// Whether the machine asks another one to take over.
     pub is_leaving: bool,
+    /// How often the replica of a job has failed on this machine.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub failures: u32,
 }
 
 /// The progress of a [`Slot`]. Of two claims, the later state wins.
@@ -120,7 +161,7 @@ pub enum SlotState {
     /// The machine waits for competing claims.
     #[default]
     Claimed,
-    /// Only its volume exists.
+    /// Only its volume exists, or the memory that a scheduled run has happened.
     Parked,
     /// The pod has no processes yet: it waits for its lock, or to join its etcd.
     Waiting,
@@ -128,15 +169,83 @@ pub enum SlotState {
     Starting,
     /// The pod is healthy.
     Ready,
+    /// The job has failed for good.
+    Failed,
+    /// The replica of a job has succeeded.
+    Succeeded,
+}
+
+impl SlotState {
+    /// Whether the replica of a job has ended.
+    pub fn is_finished(self) -> bool {
+        self > Self::Ready
+    }
+
+    /// Whether the slot reserves resources.
+    pub(crate) fn is_active(self) -> bool {
+        self != Self::Parked && !self.is_finished()
+    }
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 impl View {
+    /// Whether clients can move to another replica if this one stops. If so, it should serve until they have.
+    pub fn is_served_elsewhere(&self, node: &str, slot: &Slot) -> bool {
+        let may_linger = |spec: &Spec| {
+            let is_scaled_to_zero = spec.mode == Mode::Replicated && spec.replicas == 0;
+            !spec.is_exclusive && !spec.is_etcd() && spec.job().is_none() && !is_scaled_to_zero
+        };
+        let serves = |(id, machine): (&NodeId, &Machine)| {
+            let is_other = |other: &&Slot| other.uid == slot.uid && (id != node || !other.is_same(slot));
+            machine.is_alive
+                && machine.slots.iter().filter(is_other).any(|other| other.state == SlotState::Ready)
+        };
+        self.workloads.get(&slot.workload).is_some_and(may_linger)
+            && self.machines.get(node).is_some_and(|machine| machine.offer.is_some())
+            && self.machines.iter().any(serves)
+    }
+
+    /// The machine of a volume claim: the first that has used it, or else one that is about to.
+    pub(crate) fn home(&self, claim: u64) -> Option<(&NodeId, &Machine)> {
+        let needs_claim = |slot: &Slot| {
+            let spec = self.workloads.get(&slot.workload).filter(|_| slot.state.is_active());
+            spec.is_some_and(|spec| spec.claims.values().any(|uid| *uid == Some(claim)))
+        };
+        let first_use = |machine: &Machine| machine.claims.get(&claim).copied();
+        let candidates = self.machines.iter().filter(|(_, machine)| {
+            first_use(machine).is_some() || (machine.is_alive && machine.slots.iter().any(needs_claim))
+        });
+        candidates.min_by_key(|(node, machine)| (first_use(machine).unwrap_or(u64::MAX), hash(claim, node)))
+    }
+
     pub(crate) fn has_volume(&self, name: &str, spec: &Spec, ordinal: u32) -> bool {
         spec.pins() && self.volumes.contains(&format!("{name}-{ordinal}"))
     }
 }
 
 impl Spec {
+    /// The rules of its job, if its replicas end.
+    pub fn job(&self) -> Option<&Job> {
+        match &self.mode {
+            Mode::Job(job) | Mode::Scheduled(job, _) => Some(job),
+            Mode::Replicated | Mode::Daemon => None,
+        }
+    }
+
+    /// The name of a volume claim that does not exist.
+    pub fn missing_claim(&self) -> Option<&str> {
+        self.claims.iter().find(|(_, uid)| uid.is_none()).map(|(name, _)| name.as_str())
+    }
+
+    /// Whether a drain leaves its replicas on this machine.
+    pub(crate) fn ignores_drain(&self, machine: &Machine) -> bool {
+        self.mode == Mode::Daemon
+            || self.claims.values().flatten().any(|uid| machine.claims.contains_key(uid))
+    }
+
     pub(crate) fn is_etcd(&self) -> bool {
         !self.founders.is_empty()
     }
@@ -160,11 +269,9 @@ impl Slot {
 impl Resources {
     /// The total resources that these slots reserve.
     pub fn reserved<'a>(slots: impl IntoIterator<Item = &'a Slot>) -> Self {
-        slots.into_iter().filter(|slot| slot.state != SlotState::Parked).fold(Self::default(), |sum, slot| {
-            Self {
-                memory_bytes: sum.memory_bytes.saturating_add(slot.needs.memory_bytes),
-                millicpus: sum.millicpus.saturating_add(slot.needs.millicpus),
-            }
+        slots.into_iter().filter(|slot| slot.state.is_active()).fold(Self::default(), |sum, slot| Self {
+            memory_bytes: sum.memory_bytes.saturating_add(slot.needs.memory_bytes),
+            millicpus: sum.millicpus.saturating_add(slot.needs.millicpus),
         })
     }
 

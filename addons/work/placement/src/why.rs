@@ -3,8 +3,8 @@
 use std::fmt;
 
 use crate::holder::hash;
-use crate::limits::SLOTS_MAX;
-use crate::{Founder, Machine, NodeId, Resources, Slot, SlotState, Spec, View};
+use crate::limits::{CLAIMS_MAX, SLOTS_MAX};
+use crate::{Founder, Machine, Mode, NodeId, Resources, Slot, Spec, View};
 
 /// The relation of one machine to a workload.
 #[derive(Debug, Clone, PartialEq)]
@@ -46,6 +46,16 @@ pub enum Obstacle {
     Slots,
     /// The machine already runs a member of this etcd.
     Member,
+    /// The machine already runs a replica, and may not run two.
+    Replica,
+    /// The machine's agent does not understand the manifest.
+    Version,
+    /// The volume claim with this name does not exist.
+    NoClaim(String),
+    /// The volume claim with the first name is on the machine with the second.
+    Claim(String, String),
+    /// The machine already has [`CLAIMS_MAX`] volume claims.
+    Claims,
 }
 
 /// A verdict for each machine, by name. Empty if the workload is unknown.
@@ -55,7 +65,7 @@ pub fn why(view: &View, workload: &str) -> Vec<Verdict> {
         node: node.clone(),
         name: machine.name.clone(),
         ordinals: active(&machine.slots, workload, spec).map(|slot| slot.ordinal).collect(),
-        obstacle: obstacle(workload, spec, node, machine, &machine.slots),
+        obstacle: obstacle(view, workload, spec, node, machine, &machine.slots),
     };
     let mut verdicts: Vec<_> = view.machines.iter().map(verdict).collect();
     verdicts.sort_by(|a, b| a.name.cmp(&b.name));
@@ -71,7 +81,7 @@ pub fn founders(view: &View, spec: &Spec) -> Result<Vec<Founder>, Vec<(String, O
     let mut able = Vec::new();
     let mut unable = Vec::new();
     for (node, machine) in &view.machines {
-        if let Some(obstacle) = obstacle("", &spec, node, machine, &machine.slots) {
+        if let Some(obstacle) = obstacle(view, "", &spec, node, machine, &machine.slots) {
             unable.push((machine.name.clone(), obstacle));
         } else if let Some(offer) = &machine.offer {
             let founder = Founder { node: node.clone(), name: machine.name.clone(), disk: offer.disk };
@@ -90,38 +100,51 @@ pub(crate) fn active<'a>(
     workload: &'a str,
     spec: &'a Spec,
 ) -> impl Iterator<Item = &'a Slot> {
-    slots.iter().filter(move |slot| {
-        slot.uid == spec.uid && slot.workload == workload && slot.state != SlotState::Parked
-    })
+    slots
+        .iter()
+        .filter(move |slot| slot.uid == spec.uid && slot.workload == workload && slot.state.is_active())
 }
 
 /// The reason why a machine with these slots cannot take another one.
 pub(crate) fn obstacle(
+    view: &View,
     workload: &str,
     spec: &Spec,
     node: &str,
     machine: &Machine,
     slots: &[Slot],
 ) -> Option<Obstacle> {
+    let has_replica = || active(slots, workload, spec).next().is_some();
+    let new_claims = spec.claims.values().flatten().filter(|uid| !machine.claims.contains_key(uid));
     (!machine.is_alive)
         .then_some(Obstacle::Silent)
-        .or_else(|| mismatch(spec, node, machine))
+        .or_else(|| mismatch(view, spec, node, machine))
+        .or_else(|| spec.missing_claim().map(|name| Obstacle::NoClaim(name.into())))
         .or_else(|| spec.unable.contains(node).then_some(Obstacle::Unable))
-        .or_else(|| machine.is_cordoned.then_some(Obstacle::Cordoned))
+        .or_else(|| (machine.is_cordoned && !spec.ignores_drain(machine)).then_some(Obstacle::Cordoned))
+        .or_else(|| (spec.is_etcd() && has_replica()).then_some(Obstacle::Member))
         .or_else(|| {
-            (spec.is_etcd() && active(slots, workload, spec).next().is_some()).then_some(Obstacle::Member)
+            ((spec.is_one_per_machine || spec.mode == Mode::Daemon) && has_replica())
+                .then_some(Obstacle::Replica)
         })
+        .or_else(|| (machine.claims.len() + new_claims.count() > CLAIMS_MAX).then_some(Obstacle::Claims))
         .or_else(|| (slots.len() >= SLOTS_MAX).then_some(Obstacle::Slots))
         .or_else(|| shortage(spec.needs, machine, Resources::reserved(slots)))
 }
 
 /// The reason why a machine should not even keep the replicas that it has.
-pub(crate) fn mismatch(spec: &Spec, node: &str, machine: &Machine) -> Option<Obstacle> {
+pub(crate) fn mismatch(view: &View, spec: &Spec, node: &str, machine: &Machine) -> Option<Obstacle> {
     let Some(offer) = &machine.offer else { return Some(Obstacle::NoOffer) };
     let label = |key: &str| if key == "node" { Some(&machine.name) } else { offer.labels.get(key) };
     let missing = spec.selector.iter().find(|(key, value)| label(key) != Some(value));
+    let elsewhere = |(name, uid): (&String, &Option<u64>)| {
+        let (_, home) = view.home((*uid)?).filter(|(home, _)| *home != node)?;
+        Some(Obstacle::Claim(name.clone(), home.name.clone()))
+    };
     (spec.forbidden.contains(node).then_some(Obstacle::Forbidden))
-        .or_else(|| machine.is_drained.then_some(Obstacle::Drained))
+        .or_else(|| (offer.version < spec.version).then_some(Obstacle::Version))
+        .or_else(|| (machine.is_drained && !spec.ignores_drain(machine)).then_some(Obstacle::Drained))
+        .or_else(|| spec.claims.iter().find_map(elsewhere))
         .or_else(|| missing.map(|(key, value)| Obstacle::Label(key.clone(), value.clone())))
         .or_else(|| (spec.needs_images && !offer.has_images).then_some(Obstacle::Package("podman")))
         .or_else(|| (spec.is_etcd() && !offer.has_etcd).then_some(Obstacle::Package("etcd-server")))
@@ -152,6 +175,11 @@ impl fmt::Display for Obstacle {
             Self::Cpu(millicpus) => write!(f, "has only {} CPUs left", f64::from(*millicpus) / 1000.0),
             Self::Slots => write!(f, "has the maximum of {SLOTS_MAX} replicas"),
             Self::Member => write!(f, "has a member of this etcd already"),
+            Self::Replica => write!(f, "has a replica already, and may not have two"),
+            Self::Version => write!(f, "has an older agent; upgrade hopmesh-work there"),
+            Self::NoClaim(claim) => write!(f, "needs the volume claim {claim}; create it"),
+            Self::Claim(claim, machine) => write!(f, "lacks the volume {claim}, which is on {machine}"),
+            Self::Claims => write!(f, "has the maximum of {CLAIMS_MAX} volume claims"),
         }
     }
 }

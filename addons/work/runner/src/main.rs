@@ -24,7 +24,9 @@ mod pods;
 mod probe;
 mod registry;
 mod runtime;
+mod resolver;
 mod sandbox;
+mod seed;
 mod server;
 mod specification;
 mod stream;
@@ -32,6 +34,7 @@ mod supervisor;
 mod systemd;
 mod task;
 mod volumes;
+mod wires;
 
 use std::process::ExitCode;
 

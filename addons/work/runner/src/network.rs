@@ -1,26 +1,28 @@
 //! The network namespace of a pod. A bind mount keeps it alive.
 
 use std::fs::{self, File};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use nsm_helper::{Plan, Route};
+use nsm_helper::Plan;
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::thread::UnshareFlags;
 use tokio::task::spawn_blocking;
-use work_model::Pod;
-use work_runtime::{Link, Redirect};
+use work_model::{CLUSTER_RANGE, Port};
+use work_runtime::limits::TARGETS_MAX;
+use work_runtime::{Link, Redirect, Route};
 
 use crate::name::Name;
 
 pub(crate) const NAMESPACE: &str = "net";
+const ADDRESSES: &str = "addresses";
 
 pub(crate) async fn connect(name: &Name, link: Link) -> Result<OwnedFd> {
     let addresses = link.addresses.iter().map(|text| Ok(text.parse::<IpAddr>()?.into()));
-    let routes = link.routes.iter().map(|text| Ok(Route { prefix: text.parse()?, via: None }));
+    let routes = link.routes.iter().map(|text| Ok(nsm_helper::Route { prefix: text.parse()?, via: None }));
     let plan = Plan {
         name: "mesh0".into(),
         mtu: link.mtu.try_into()?,
@@ -29,6 +31,7 @@ pub(crate) async fn connect(name: &Name, link: Link) -> Result<OwnedFd> {
         ..Plan::default()
     };
     fs::create_dir_all(name.path(""))?;
+    name.write(ADDRESSES, link.addresses.join("\n"))?;
     let path = name.path(NAMESPACE);
     // The kernel blocks while it moves a device, and fences must be extended meanwhile.
     spawn_blocking(move || {
@@ -60,32 +63,79 @@ pub(crate) fn remove(name: &Name) {
     let _not_mounted = unmount(name.path(NAMESPACE), UnmountFlags::DETACH);
 }
 
-pub(crate) async fn redirect(name: &Name, ports: &[Redirect]) -> Result<()> {
-    let rule = |(from, to): &Redirect| {
-        let protocol = if from.is_udp { "udp" } else { "tcp" };
-        format!("fib daddr type local {protocol} dport {} dnat to :{to}\n", from.number)
-    };
-    let rules: String = ports.iter().filter(|(from, to)| from.number != *to).map(rule).collect();
-    let file = name.path("nft");
-    if rules.is_empty() && !file.exists() {
-        return Ok(());
-    }
-    // The name of a service may resolve to the pod's own address.
-    let chains = ["prerouting", "output"]
-        .map(|hook| format!("chain {hook} {{ type nat hook {hook} priority -100\n{rules}}}\n"));
-    fs::write(&file, format!("flush ruleset\ntable inet work {{\n{}}}\n", chains.concat()))?;
-    let namespace = File::open(name.path(NAMESPACE))?;
-    let nft = move || Ok(Command::new("nft").arg("--file").arg(file).output()?);
-    let output = spawn_blocking(move || nsm_helper::inside(&namespace, nft)).await??;
-    ensure!(output.status.success(), "cannot redirect ports: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
+/// The addresses of the last [`connect`].
+pub(crate) fn addresses(name: &Name) -> Vec<IpAddr> {
+    fs::read_to_string(name.path(ADDRESSES)).unwrap_or_default().lines().flat_map(str::parse).collect()
 }
 
-/// The files that make mesh names resolve.
-pub(crate) fn resolver(pod: &Pod) -> [(&'static str, String); 2] {
-    let servers: String = pod.dns.iter().map(|server| format!("nameserver {server}\n")).collect();
-    [
-        ("/etc/resolv.conf", format!("{servers}search {}\n", pod.domain)),
-        ("/etc/hosts", format!("127.0.0.1 localhost {}\n::1 localhost\n", pod.name)),
-    ]
+pub(crate) async fn redirect(name: &Name, ports: &[Redirect]) -> Result<()> {
+    let rule = |(from, to): &Redirect| format!("fib daddr type local {} dnat to :{to}\n", destination(*from));
+    let rules: String = ports.iter().filter(|(from, to)| from.number != *to).map(rule).collect();
+    // The name of a service may resolve to the pod's own address. Probes, which have a mark, name the real port.
+    let exempt = "meta mark 1 accept\nip daddr 127.0.0.0/8 accept\nip6 daddr ::1 accept\n";
+    let chains = format!(
+        "chain prerouting {{ type nat hook prerouting priority -100\n{rules}}}
+        chain output {{ type nat hook output priority -100\n{exempt}{rules}}}\n"
+    );
+    if rules.is_empty() && !name.path("nft").exists() {
+        return Ok(());
+    }
+    replace_table(name, "nft", "inet work", &chains).await.context("cannot redirect ports")
+}
+
+pub(crate) async fn route(name: &Name, routes: &[Route]) -> Result<()> {
+    let count: usize = routes.iter().map(|route| route.targets.len().max(1)).sum();
+    ensure!(count <= TARGETS_MAX, "the services of a replica may have {TARGETS_MAX} targets");
+    if routes.is_empty() && !name.path("services.nft").exists() {
+        return Ok(());
+    }
+    let mut zones = String::new();
+    let mut translations = String::new();
+    for route in routes.iter().filter(|route| !route.targets.is_empty()) {
+        let packets = format!("ip daddr {} {}", route.address, destination(route.port));
+        let entry =
+            |(target, index): (&SocketAddrV4, u32)| format!("{index} : {} . {}", target.ip(), target.port());
+        let map = route.targets.iter().zip(0..).map(entry).collect::<Vec<_>>().join(", ");
+        let count = route.targets.len();
+        translations +=
+            &format!("{packets} dnat ip addr . port to numgen random mod {count} map {{ {map} }}\n");
+        // The kernel would send a busy UDP flow to a stopped replica forever. In another zone, it is a new flow.
+        if route.port.is_udp {
+            let hash = ring::digest::digest(&ring::digest::SHA256, map.as_bytes());
+            let zone = u16::from_be_bytes([hash.as_ref()[0], hash.as_ref()[1]]);
+            zones += &format!("{packets} ct original zone set {zone}\n");
+        }
+    }
+    let (prefix, length) = CLUSTER_RANGE;
+    let chains = format!(
+        "chain zones {{ type filter hook output priority -300\n{zones}}}
+        chain translations {{ type nat hook output priority -100\n{translations}}}
+        chain untranslated {{ type filter hook output priority 0
+            ip daddr {prefix}/{length} ip protocol tcp reject with tcp reset
+            ip daddr {prefix}/{length} reject
+        }}\n"
+    );
+    replace_table(name, "services.nft", "ip services", &chains)
+        .await
+        .context("cannot route cluster addresses")
+}
+
+fn destination(port: Port) -> String {
+    format!("{} dport {}", if port.is_udp { "udp" } else { "tcp" }, port.number)
+}
+
+/// Replaces a table of nftables in one transaction. Open connections keep their translation.
+async fn replace_table(name: &Name, file: &str, table: &str, chains: &str) -> Result<()> {
+    let file = name.path(file);
+    let namespace = File::open(name.path(NAMESPACE))?;
+    // The kernel stops translating open connections when the last rule that needs their state is gone.
+    let tracking = "chain tracking { ct state new; }";
+    fs::write(
+        &file,
+        format!("table {table}\ndelete table {table}\ntable {table} {{\n{chains}{tracking}\n}}\n"),
+    )?;
+    let nft = move || Ok(Command::new("nft").arg("--file").arg(file).output()?);
+    let output = spawn_blocking(move || nsm_helper::inside(&namespace, nft)).await??;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
 }

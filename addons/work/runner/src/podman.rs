@@ -37,9 +37,10 @@ impl Runtime for Podman {
     async fn start(&self, task: &Task) -> Result<()> {
         // An earlier runner may have ended between creating and starting the container.
         self.stop(task).await?;
-        volumes::prepare(task).await?;
         let image = images::inspect(&fs::read_to_string(task.file(".image"))?).await?;
         ensure!(!image.is_null(), GONE);
+        crate::seed::seed(task, &image).await?;
+        volumes::prepare(task).await?;
         call("POST", "containers/create", specification(task, &image)?).await?;
         record_directories(task).await?;
         let started = call("POST", &format!("containers/{}/start", task.id()), Null).await;
@@ -157,7 +158,7 @@ pub(crate) async fn remove_dead(is_wanted: impl Fn(&str) -> bool) -> Result<()> 
     Ok(())
 }
 
-async fn remove(container: &str) -> Result<()> {
+pub(crate) async fn remove(container: &str) -> Result<()> {
     call("DELETE", &format!("containers/{container}?force=true&v=true&volumes=true"), Null).await.map(drop)
 }
 

@@ -181,6 +181,7 @@ impl Pods {
         }
         self.halt(name, grace_max).await?;
         volumes::remove(name, false).await?;
+        crate::wires::close(&self.bus, name).await?;
         network::remove(name);
         remove(name.path("")).await?;
         self.all.send_if_modified(|all| all.remove(name).is_some());
@@ -370,7 +371,7 @@ pub(crate) fn require_runnable(containers: &[Container]) -> Result<()> {
 
 fn create_files(task: &Task) -> Result<()> {
     task.create_files()?;
-    for (path, text) in network::resolver(&task.pod) {
+    for (path, text) in crate::resolver::files(&task.pod, &network::addresses(&task.name)) {
         task.add_file(path, text.as_bytes())?;
     }
     if task.container.image.is_none() { sandbox::create(task) } else { Ok(()) }

@@ -97,6 +97,14 @@ async fn act(pods: &Rc<Pods>, name: &Name, action: Action, stream: UnixStream) -
             let _locked = pods.lock(name).await;
             network::redirect(name, &ports).await
         }
+        Action::Route(routes) => {
+            let _locked = pods.lock(name).await;
+            network::route(name, &routes).await
+        }
+        Action::Wires(annotation) => {
+            let _locked = pods.lock(name).await;
+            crate::wires::keep(&pods.bus, name, &annotation).await
+        }
         Action::Stop => pods.stop_pod(name, Duration::MAX).await,
         Action::Kill => pods.stop_pod(name, Duration::ZERO).await,
         Action::RemoveVolumes => pods.remove_volumes(name).await,

@@ -92,7 +92,8 @@ fn mounts(task: &Task) -> Vec<Value> {
 
 /// `USER[:GROUP]` for podman. `of_image` has the same form, and is empty for root.
 fn user(security: &Security, of_image: &str) -> Result<String> {
-    let account = security.user.map_or_else(|| of_image.to_owned(), |id| id.to_string());
+    let default = security.account.as_deref().unwrap_or(of_image);
+    let account = security.user.map_or_else(|| default.to_owned(), |id| id.to_string());
     let user = account.split(':').next().filter(|user| !user.is_empty()).unwrap_or("0");
     ensure!(
         !security.refuses_root || user.parse::<u32>().is_ok_and(|id| id != 0),

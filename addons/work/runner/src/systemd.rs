@@ -196,10 +196,15 @@ impl Bus {
         &self,
         unit: &str,
         arguments: &[&str],
-        mut properties: Properties,
+        properties: Properties,
     ) -> Result<()> {
-        let command: Vec<String> = [PROGRAM].iter().chain(arguments).map(|text| (*text).into()).collect();
-        properties.push(("ExecStart", vec![(PROGRAM, command, false)].into()));
+        self.start_program(unit, &[&[PROGRAM], arguments].concat(), properties).await
+    }
+
+    /// Starts any program as a transient service. `command` begins with its path.
+    pub(crate) async fn start_program(&self, unit: &str, command: &[&str], mut properties: Properties) -> Result<()> {
+        let command: Vec<String> = command.iter().map(|text| (*text).into()).collect();
+        properties.push(("ExecStart", vec![(command[0].clone(), command, false)].into()));
         self.manage("StartTransientUnit", &(unit, "fail", properties, Vec::<(&str, Properties)>::new()))
             .await?;
         Ok(())

@@ -148,7 +148,7 @@ pub fn label(text: &str) -> Result<&str> {
 fn program(container: &Container) -> Result<()> {
     let Security { user, group, groups, volume_group, added, .. } = &container.security;
     ensure!(
-        user.or(*group).or(*volume_group).is_none() && groups.is_empty(),
+        user.or(*group).or(*volume_group).is_none() && groups.is_empty() && container.security.account.is_none(),
         "a program of the machine runs as a user that systemd picks: remove the user and group IDs, or use an image"
     );
     // Every replica may use every port.
@@ -182,6 +182,11 @@ fn security(security: &Security) -> Result<()> {
         .flatten()
         .chain(&security.groups);
     ensure!(ids.all(|id| *id < IDS), "user and group IDs must be below {IDS}");
+    for part in security.account.iter().flat_map(|account| account.splitn(2, ':')) {
+        let is_name = part.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_');
+        let is_valid = is_name && is_word(part, "._-") || part.parse().is_ok_and(|id: u32| id < IDS);
+        ensure!(is_valid, "{part:?} is neither the name of a user or group, nor an ID below {IDS}");
+    }
     if let Some(name) = security.added.iter().find(|name| !CAPABILITIES.contains(&name.as_str())) {
         bail!("no replica may have the capability {name:?}; it can keep only {}", CAPABILITIES.join(", "));
     }

@@ -4,7 +4,9 @@
 
 pub mod check;
 pub mod limits;
+pub mod wire;
 
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
@@ -102,6 +104,17 @@ impl From<&api::Wire> for Link {
 /// A port at the pod's addresses, and the port of the pod that it forwards to.
 pub type Redirect = (Port, u16);
 
+/// One port at the cluster address of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Route {
+    /// The cluster address.
+    pub address: Ipv4Addr,
+    /// The port of the service.
+    pub port: Port,
+    /// Each connection goes to one of these, at random. Without any, it is refused.
+    pub targets: Vec<SocketAddrV4>,
+}
+
 /// A request. It is sent after the name of the network.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -150,6 +163,10 @@ pub enum Action {
     Extend(u64),
     /// Replaces the pod's redirects.
     Redirect(Vec<Redirect>),
+    /// Replaces the pod's routes to cluster addresses.
+    Route(Vec<Route>),
+    /// Opens the missing wires of this value of [`wire::ANNOTATION`], and returns when they are up. An empty value closes all.
+    Wires(String),
     /// See [`Runner::attach`].
     Attach(Attach),
     /// Removes a pod, if it exists, except for its persistent volumes. Returns when its processes have ended.

@@ -14,3 +14,11 @@ pub const STOP_GRACE_S_MAX: u32 = 3600;
 pub const IDS: u32 = 1 << 16;
 /// Supplementary groups of a container.
 pub const GROUPS_MAX: usize = 64;
+/// Targets of all routes of a pod; a route without targets counts as one. nft loads that many within seconds.
+pub const TARGETS_MAX: usize = 20_000;
+/// Wires of a pod. Each needs a process.
+pub const WIRES_MAX: usize = 8;
+/// Bytes of the URL of a wire, with its labels. They become arguments of that process.
+pub const WIRE_BYTES_MAX: usize = 1024;
+/// Bytes of the name of an interface in Linux.
+pub const INTERFACE_BYTES_MAX: usize = 15;

@@ -3,17 +3,12 @@
 use std::rc::Rc;
 
 use rand_chacha::ChaCha8Rng;
+use work_placement::Planner;
 use work_placement::limits::RENEWAL_S;
-use work_placement::{Planner, Slot, SlotState};
 
-use crate::etcd::{Etcd, Session};
+use crate::etcd::Etcd;
+use crate::pod::Pod;
 use crate::registry::{Record, Registry};
-use crate::{Run, STEP_MS};
-
-/// A revision that never becomes healthy.
-pub const BROKEN: u64 = u64::MAX;
-/// Time from the start of a process until it is healthy.
-const START_MS: u64 = 1000;
 
 /// The state of a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,44 +37,7 @@ pub(crate) struct Machine {
     pub(crate) writes: usize,
 }
 
-pub(crate) struct Pod {
-    pub(crate) slot: Slot,
-    session: Option<Session>,
-    /// Its position in the history, while it has a process.
-    run: Option<usize>,
-}
-
 impl Machine {
-    /// Runs, starts and fences processes.
-    pub(crate) fn step_runtime(&mut self, history: &mut Vec<Run>, now_ms: u64) {
-        for pod in &mut self.pods {
-            let before = pod.slot.state;
-            if pod.session.as_ref().is_some_and(|session| session.lock.fence_ms(now_ms).is_none()) {
-                pod.run = None;
-                pod.slot.state = SlotState::Waiting;
-            } else if let Some(run) =
-                pod.run.map(|run| &mut history[run]).filter(|run| run.until_ms + STEP_MS == now_ms)
-            {
-                run.until_ms = now_ms;
-                if now_ms >= run.from_ms + START_MS && pod.slot.revision != BROKEN {
-                    pod.slot.state = SlotState::Ready;
-                }
-            } else {
-                pod.run = Some(history.len());
-                pod.slot.state = before.max(SlotState::Starting);
-                let is_exclusive = pod.session.is_some();
-                history.push(Run {
-                    machine: self.index,
-                    slot: pod.slot.clone(),
-                    is_exclusive,
-                    from_ms: now_ms,
-                    until_ms: now_ms,
-                });
-            }
-            self.registry.has_changed |= pod.slot.state != before;
-        }
-    }
-
     /// Renews locks and follows the plan. Returns a record to publish.
     pub(crate) fn step_agent(
         &mut self,
@@ -87,7 +45,7 @@ impl Machine {
         random: &mut ChaCha8Rng,
         now_ms: u64,
     ) -> Option<Record> {
-        for pod in &mut self.pods {
+        self.pods.retain_mut(|pod| {
             if let Some(session) = &mut pod.session {
                 session.step(
                     || self.side == 0 && etcd.acquire(self.index, &pod.slot, now_ms),
@@ -95,7 +53,11 @@ impl Machine {
                     now_ms,
                 );
             }
-        }
+            let before = pod.slot.state;
+            let remains = pod.step_agent(now_ms);
+            self.registry.has_changed |= !remains || pod.slot.state != before;
+            remains
+        });
         self.registry.expire(now_ms);
         if std::mem::take(&mut self.registry.has_changed) || now_ms >= self.deadline_ms {
             self.plan(now_ms);
@@ -111,7 +73,7 @@ impl Machine {
         let plan =
             self.planner.plan(view, &Vec::from_iter(self.pods.iter().map(|pod| pod.slot.clone())), now_ms);
         assert!(plan.deadline_ms > now_ms, "the next plan must be in the future, or the agent would spin");
-        self.deadline_ms = if plan.stop.is_empty() { plan.deadline_ms } else { now_ms };
+        self.deadline_ms = plan.deadline_ms;
         for slot in plan.start {
             assert!(
                 self.pods.iter().all(|pod| !pod.slot.is_same(&slot)),
@@ -120,13 +82,19 @@ impl Machine {
             if view.workloads[&slot.workload].is_pinned {
                 view.volumes.insert(format!("{}-{}", slot.workload, slot.ordinal));
             }
-            self.pods.push(Pod {
-                session: view.workloads[&slot.workload].is_exclusive.then(Session::default),
-                slot,
-                run: None,
-            });
+            let spec = &view.workloads[&slot.workload];
+            for uid in spec.claims.values().flatten() {
+                Rc::make_mut(&mut self.own).claims.entry(*uid).or_insert(now_ms);
+            }
+            self.pods.push(Pod::new(slot, spec));
         }
-        self.pods.retain(|pod| !plan.stop.contains(&pod.slot));
+        for pod in self.pods.iter_mut().filter(|pod| plan.stop.contains(&pod.slot)) {
+            if view.is_served_elsewhere(&self.own.name, &pod.slot) {
+                pod.life.handle_drain(now_ms);
+            } else {
+                pod.life.handle_stop();
+            }
+        }
         if plan.slots != self.own.slots {
             Rc::make_mut(&mut self.own).slots = plan.slots;
             self.renewal_ms = now_ms;

@@ -134,6 +134,7 @@ impl World {
     /// Restarts an agent. It forgets everything that is not in its records or its runtime.
     pub fn restart_agent(&mut self, index: usize) {
         let machine = &mut self.machines[index];
+        machine.pods.retain_mut(|pod| pod.adopt(self.now_ms));
         machine.planner =
             Planner::new(name(index), machine.own.slots.clone(), self.random.next_u64(), self.now_ms);
     }
@@ -215,7 +216,10 @@ impl World {
         for index in 0..self.machines.len() {
             let machine = &mut self.machines[index];
             if machine.condition != Condition::Asleep {
-                machine.step_runtime(&mut self.history, self.now_ms);
+                machine
+                    .pods
+                    .iter_mut()
+                    .for_each(|pod| pod.step_runtime(index, &mut self.history, self.now_ms));
             }
             if machine.condition == Condition::Up
                 && let Some(record) = machine.step_agent(&mut self.etcd, &mut self.random, self.now_ms)

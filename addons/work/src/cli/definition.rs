@@ -22,6 +22,9 @@ pub(super) struct Definition {
     /// Container image, for machines with podman
     #[arg(long)]
     image: Option<String>,
+    /// The program that replaces the entry point of the image
+    #[arg(long, value_name = "PROGRAM")]
+    entrypoint: Option<String>,
     /// Port to publish, such as 8080 or udp/53
     #[arg(long)]
     port: Option<String>,
@@ -52,7 +55,7 @@ pub(super) struct Definition {
     /// Give the workload its own etcd with 3 or 5 members
     #[arg(long, value_name = "MEMBERS")]
     etcd: Option<u32>,
-    /// The program and its arguments
+    /// The program and its arguments; with an image, the arguments for its entry point
     #[arg(last = true)]
     command: Vec<String>,
 }
@@ -61,6 +64,7 @@ pub(super) struct Definition {
 #[serde(default, deny_unknown_fields)]
 struct File {
     command: Vec<String>,
+    args: Vec<String>,
     directory: Option<String>,
     replicas: Option<u32>,
     image: Option<String>,
@@ -89,10 +93,19 @@ impl Definition {
     fn merge(self, file: File, topic: Option<String>) -> Result<Workload> {
         let variables = file.env.into_iter().map(|(key, value)| (key, text(value)));
         let files = file.files.into_iter().map(|(path, text)| (path, BASE64.encode(text.as_bytes())));
+        let image = self.image.or(file.image);
+        let (command, arguments) = match self.entrypoint {
+            Some(program) => (vec![program], self.command),
+            None if self.command.is_empty() => (file.command, file.args),
+            // The command for a message runs beside the main process, so it has no entry point.
+            None if image.is_some() && topic.is_none() => (file.command, self.command),
+            None => (self.command, vec![]),
+        };
         let container = Container {
             name: "main".into(),
-            image: self.image.or(file.image),
-            command: if self.command.is_empty() { file.command } else { self.command },
+            image,
+            command,
+            arguments,
             directory: file.directory,
             environment: variables.chain(self.env).collect(),
             files: files.collect(),
@@ -156,6 +169,15 @@ mod tests {
     fn workload(line: &str, file: &str) -> Result<Workload> {
         let matches = Definition::augment_args(clap::Command::new("run")).get_matches_from(line.split(' '));
         Definition::from_arg_matches(&matches)?.merge(toml::from_str(file)?, None)
+    }
+
+    #[test]
+    fn arguments_keep_the_entry_point_of_an_image() {
+        let main = |line| workload(line, "").unwrap().template.containers.remove(0);
+        let kept = main("run --image redis -- --save 60");
+        assert_eq!((kept.command.len(), kept.arguments.join(" ")), (0, "--save 60".into()));
+        assert_eq!(main("run --image redis --entrypoint sh -- -c id").command, ["sh"]);
+        assert_eq!(main("run -- /bin/sleep 60").command, ["/bin/sleep", "60"]);
     }
 
     #[test]

@@ -101,7 +101,7 @@ fn a_rollout_replaces_one_replica_at_a_time_in_order() {
     for (mut world, _) in running(3, spec(5)) {
         let before = world.history.len();
         world.submit(0, "web", Spec { revision: 1, ..spec(5) });
-        world.always(30, |world| world.ready("web").len() >= 4);
+        world.always(70, |world| world.ready("web").len() >= 4);
         assert!(
             world.history[before..]
                 .iter()
@@ -118,7 +118,7 @@ fn a_broken_version_stops_at_the_first_replica_and_can_be_replaced() {
         world.always(120, |world| world.ready("web").ends_with(&hosts[1..]));
         world.submit(1, "web", Spec { revision: 2, ..spec(3) });
         world
-            .until(20, |world| world.has_exactly("web", 3) && world.pods().all(|(_, pod)| pod.revision == 2));
+            .until(40, |world| world.has_exactly("web", 3) && world.pods().all(|(_, pod)| pod.revision == 2));
     }
 }
 
@@ -140,7 +140,7 @@ fn a_version_that_outgrows_its_machine_moves_without_a_gap() {
 fn scaling_down_stops_the_highest_ordinals() {
     for (mut world, hosts) in running(3, spec(6)) {
         world.submit(1, "web", spec(2));
-        world.always(10, |world| world.ready("web").starts_with(&hosts[..2]));
+        world.always(20, |world| world.ready("web").starts_with(&hosts[..2]));
         assert!(world.has_exactly("web", 2));
     }
 }

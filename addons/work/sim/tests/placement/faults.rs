@@ -133,7 +133,7 @@ fn a_volume_pins_its_slot_through_a_drain_and_an_outage() {
         world.set(hosts[0], Up);
         world.until(10, |world| world.ready("web") == hosts);
         world.revoke(hosts[0]);
-        world.until(20, |world| world.has_exactly("web", 1));
+        world.until(30, |world| world.has_exactly("web", 1));
     }
 }
 

@@ -2,7 +2,9 @@
 
 mod changes;
 mod faults;
+mod jobs;
 mod large;
+mod rollouts;
 
 use work_placement::Spec;
 use work_sim::World;

@@ -1,0 +1,214 @@
+//! Persistent volumes: binds claims to this machine, lists and deletes volumes, and sweeps those of deleted objects.
+//!
+//! The runner stores a volume under a label: `NAME-ORDINAL` for a slot, or `NAME-cUID` for a claim. So a claim that is
+//! created again starts empty.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use anyhow::{Context, Result, bail, ensure};
+use futures_util::future::join_all;
+use sdk::Screen;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::time::sleep;
+use work_consensus::owner;
+use work_model::{Container, Error, Key, Kind, Machine, VolumeUse};
+use work_runtime::{Action, Request};
+
+use crate::access::DEPLOY;
+use crate::agent::Agent;
+use crate::calls::{Call, unavailable};
+use crate::commands::{Report, table};
+use crate::limits::{CLAIM_PREFIX_MAX, RETRY};
+use crate::objects::workload_key;
+
+/// A volume on one machine.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Volume {
+    /// The name of its claim, or else its label.
+    name: String,
+    label: String,
+    is_claim: bool,
+    bytes: u64,
+    is_used: bool,
+}
+
+pub(crate) fn claim_key(name: &str) -> Key {
+    Key { kind: Kind::Claim, name: name.into() }
+}
+
+fn label(claim: &str, uid: u64) -> String {
+    let prefix = claim.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
+    format!("{prefix:.CLAIM_PREFIX_MAX$}-c{uid:016x}")
+}
+
+/// Replaces the names of claims with their labels. `uid` looks up a claim.
+pub(crate) fn use_labels(containers: &mut [Container], uid: impl Fn(&str) -> Result<u64>) -> Result<()> {
+    for claim in containers.iter_mut().flat_map(|one| one.volumes.values_mut()).flat_map(|one| &mut one.claim)
+    {
+        *claim = label(claim, uid(claim)?);
+    }
+    Ok(())
+}
+
+impl Agent {
+    /// The `uid` of a claim that exists.
+    pub(crate) fn claim_uid(&self, name: &str) -> Option<u64> {
+        self.store.borrow().heads.get(&claim_key(name)).filter(|head| !head.is_gone()).map(|head| head.uid)
+    }
+
+    /// Records that the claims of these containers are on this machine, and replaces their names with labels.
+    pub(crate) fn bind_claims(&self, containers: &mut [Container]) -> Result<()> {
+        use_labels(containers, |claim| {
+            let uid = self.claim_uid(claim);
+            let uid = uid.with_context(|| format!("the volume claim {claim} does not exist: create it"))?;
+            if !self.settings.borrow().claims.contains_key(&uid) {
+                self.change_settings(|settings| settings.claims.extend([(uid, sdk::unix_time().as_secs())]))?;
+            }
+            Ok(uid)
+        })
+    }
+
+    /// The volumes of this machine that belong to names which `caller` may deploy.
+    pub(crate) async fn local_volumes(&self, caller: &str) -> Result<Vec<Volume>, Error> {
+        let measured = match self.runner.call::<Vec<VolumeUse>>(Request::VolumeUse).await {
+            // A machine that only submits needs no runner.
+            Err(_) if self.settings.borrow().offer.is_none() => vec![],
+            measured => measured.map_err(unavailable)?,
+        };
+        let store = self.store.borrow();
+        let claims = store.heads.iter().filter(|(key, head)| key.kind == Kind::Claim && !head.is_gone());
+        let describe = |VolumeUse { name, bytes, is_used }| {
+            let claim = claims.clone().find(|(key, head)| label(&key.name, head.uid) == name);
+            let claim = claim.map(|(key, _)| key.name.clone());
+            let scope =
+                claim.as_deref().unwrap_or_else(|| owner(name.rsplit_once('-').unwrap_or_default().0));
+            self.access.allows(caller, DEPLOY, scope).then(|| Volume {
+                is_claim: claim.is_some(),
+                name: claim.clone().unwrap_or_else(|| name.clone()),
+                label: name.clone(),
+                bytes,
+                is_used,
+            })
+        };
+        Ok(measured.into_iter().filter_map(describe).collect())
+    }
+
+    pub(crate) async fn delete_local_volume(&self, caller: &str, label: &str) -> Result<(), Error> {
+        if self.local_volumes(caller).await?.iter().any(|volume| volume.label == label) {
+            self.runner.act(label, Action::RemoveVolumes).await.map_err(unavailable)?;
+            self.survey.send_modify(|survey| survey.volumes.retain(|other| other != label));
+        }
+        Ok(())
+    }
+}
+
+pub(crate) async fn list(agent: &Agent, screen: Screen) -> Report {
+    let (volumes, problems) = collect(agent).await;
+    let row = |(machine, volume): &(Machine, Volume)| {
+        let kind = if volume.is_claim { "claim" } else { "replica" };
+        let state = if volume.is_used { "in use" } else { "unused" };
+        let size = format!("{} MiB", volume.bytes.div_ceil(1 << 20));
+        [volume.name.clone(), kind.into(), machine.name.clone(), size, state.into()]
+    };
+    let entry = |(machine, volume): &(Machine, Volume)| {
+        let Volume { name, is_claim, bytes, is_used, .. } = volume;
+        json!({"name": name, "machine": machine.name, "is_claim": is_claim, "bytes": bytes, "is_used": is_used})
+    };
+    let rows =
+        table(screen, ["VOLUME", "OWNER", "MACHINE", "SIZE", "STATE"], volumes.iter().map(row).collect());
+    let text = if volumes.is_empty() { "No volumes.\n".into() } else { rows };
+    let json = json!({"volumes": volumes.iter().map(entry).collect::<Vec<_>>(), "problems": problems});
+    Report { text: text + &problems.join("\n"), json }
+}
+
+pub(crate) async fn delete(agent: &Agent, name: &str, machine: Option<&str>) -> Result<Report> {
+    let (mut volumes, problems) = collect(agent).await;
+    volumes.retain(|(host, volume)| volume.name == name && machine.is_none_or(|wanted| host.name == wanted));
+    let (host, volume) = match &volumes[..] {
+        [] => bail!("there is no volume {name}: `hopmesh work volumes` shows all\n{}", problems.join("\n")),
+        [one] => one,
+        _ => bail!("several machines have a volume {name}: choose one with --machine"),
+    };
+    ensure!(!volume.is_used, "a replica uses {name}: stop its workload first");
+    agent.call(&host.id, Call::DeleteVolume(volume.label.clone())).await?;
+    let is_elsewhere = |other: &Machine| {
+        other.id != host.id && agent.claim_uid(name).is_some_and(|uid| other.claims.contains(&uid))
+    };
+    if volume.is_claim && !agent.state.borrow().machines.iter().any(is_elsewhere) {
+        agent.submit(&claim_key(name), None).await?;
+    }
+    let text = format!("Deleted {name} on {}, with its data.", host.name);
+    Ok(Report { text, json: json!({"name": name, "machine": host.name}) })
+}
+
+/// The volumes of all machines, and a sentence for each machine that does not answer.
+async fn collect(agent: &Agent) -> (Vec<(Machine, Volume)>, Vec<String>) {
+    let machines = agent.state.borrow().machines.clone();
+    let ask = async |machine: &Machine| -> Result<Vec<Volume>> {
+        ensure!(machine.is_alive, "it does not answer");
+        Ok(serde_json::from_str(&agent.call(&machine.id, Call::Volumes).await?.0)?)
+    };
+    let mut volumes = vec![];
+    let mut problems = vec![];
+    for (machine, answer) in machines.iter().zip(join_all(machines.iter().map(ask)).await) {
+        match answer {
+            Ok(found) => volumes.extend(found.into_iter().map(|volume| (machine.clone(), volume))),
+            Err(error) => problems.push(format!("The volumes of {} are unknown: {error}", machine.name)),
+        }
+    }
+    volumes.sort_by(|a, b| a.1.name.cmp(&b.1.name));
+    (volumes, problems)
+}
+
+/// Deletes the data of deleted claims, and of etcd members whose workload is gone, when their pods have stopped.
+///
+/// Only a deletion that this machine has seen counts. A claim can also get another `uid` because it was created on both
+/// sides of a partition. Its data then stays until somebody deletes it.
+pub(crate) async fn sweep(agent: Rc<Agent>) {
+    let mut network = agent.network.subscribe();
+    let mut doomed = BTreeSet::new();
+    let mut swept = None;
+    while network.changed().await.is_ok() {
+        let mut gone = agent.store.borrow().heads.clone();
+        gone.retain(|key, head| [Kind::Workload, Kind::Claim].contains(&key.kind) && head.is_gone());
+        let pods: Vec<_> = agent.pods.borrow().keys().cloned().collect();
+        forget_claims(&agent);
+        let inputs = Some((gone.clone(), pods));
+        if inputs == swept || (gone.is_empty() && doomed.is_empty()) {
+            continue;
+        }
+        swept = inputs;
+        let claims = gone.iter().filter(|(key, _)| key.kind == Kind::Claim);
+        doomed.extend(claims.map(|(key, head)| label(&key.name, head.uid)));
+        let Ok(labels) = agent.runner.call::<Vec<String>>(Request::Volumes).await else {
+            sleep(RETRY).await;
+            continue;
+        };
+        doomed.retain(|label| labels.contains(label));
+        for label in labels {
+            let workload = label.rsplit_once('-').unwrap_or_default().0;
+            let key = workload_key(owner(workload));
+            let is_used =
+                agent.pods.borrow().values().any(|pod| owner(&pod.context.slot.workload) == key.name);
+            let is_garbage =
+                doomed.contains(&label) || (key.name != workload && gone.contains_key(&key) && !is_used);
+            if is_garbage && let Err(error) = agent.runner.act(&label, Action::RemoveVolumes).await {
+                tracing::info!("the volume {label} stays for now: {error:#}");
+            }
+        }
+    }
+}
+
+/// Ends the bindings of claims that no longer exist.
+fn forget_claims(agent: &Agent) {
+    let store = agent.store.borrow();
+    let exists = |uid: &u64| store.heads.values().any(|head| head.uid == *uid && !head.is_gone());
+    let has_ended = !agent.settings.borrow().claims.keys().all(exists);
+    if has_ended
+        && let Err(error) = agent.change_settings(|settings| settings.claims.retain(|uid, _| exists(uid)))
+    {
+        tracing::warn!("{error:#}; check the disk");
+    }
+}
