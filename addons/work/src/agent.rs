@@ -19,6 +19,7 @@ use work_runtime::Runner;
 
 use crate::access::Access;
 use crate::calls::{self, LINK};
+use crate::fallback::Fallbacks;
 use crate::images::Prefetch;
 use crate::limits::{FETCHES_MAX, LINK_PORT, VWIRE_CALLS_MAX};
 use crate::mirror::{self, Mirror};
@@ -47,6 +48,7 @@ pub(crate) struct Agent {
     pub(crate) store: watch::Sender<Store>,
     pub(crate) survey: watch::Sender<Survey>,
     pub(crate) pods: RefCell<BTreeMap<String, Rc<Pod>>>,
+    pub(crate) fallbacks: RefCell<Fallbacks>,
     /// The pulls of new revisions, by workload.
     pub(crate) prefetches: RefCell<BTreeMap<String, Prefetch>>,
     /// The input of the last plan.
@@ -121,6 +123,7 @@ impl Agent {
             store: watch::Sender::new(Store::open(&directory)?),
             survey: watch::Sender::default(),
             pods: RefCell::default(),
+            fallbacks: Fallbacks::open(&directory)?.into(),
             prefetches: RefCell::default(),
             network: watch::Sender::default(),
             state: watch::Sender::default(),

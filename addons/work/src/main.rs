@@ -14,6 +14,7 @@ mod calls;
 mod catalog;
 mod cli;
 mod commands;
+mod fallback;
 mod guest;
 mod images;
 mod imports;

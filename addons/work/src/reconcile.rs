@@ -210,7 +210,12 @@ impl Reconciler {
             pod.give(if has_substitute { Order::Drain } else { Order::Stop });
         }
         for slot in &plan.start {
-            let program = network.programs[&slot.workload].clone();
+            let current =
+                Some(network.programs[&slot.workload].clone()).filter(|one| one.revision == slot.revision);
+            let Some(program) = current.or_else(|| agent.fallbacks.borrow().get(&slot.workload, slot.uid))
+            else {
+                continue;
+            };
             // The deadline of a job counts from its first attempt.
             let first = self
                 .earlier_claim(slot)
@@ -219,6 +224,7 @@ impl Reconciler {
             pod::start(agent, slot, program, started_unix);
         }
         agent.prefetch(&plan.slots);
+        agent.fallbacks.borrow_mut().update(&plan.slots, &network.programs);
     }
 }
 

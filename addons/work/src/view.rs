@@ -100,6 +100,7 @@ impl Agent {
             unable: (can_run != Some(true)).then(|| self.node.id.clone()).into_iter().collect(),
             is_checking: can_run.is_none(),
             mode: schedule::mode(program, &claims, sdk::unix_time().as_secs()),
+            fallback: self.fallbacks.borrow().get(name, program.head.uid).map(|old| old.revision),
             lacks_images: program.needs_images() && !has_images,
             claims: volumes.map(|claim| (claim.into(), self.claim_uid(claim))).collect(),
             ..program.spec(name, hosts.try_into().unwrap_or(u32::MAX))

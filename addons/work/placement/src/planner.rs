@@ -28,7 +28,7 @@ pub struct Planner {
 pub struct Plan {
     /// All claims of this machine. Publish them as permanent records when they change.
     pub slots: Vec<Slot>,
-    /// Pods to start with the current template. List them in the next call, even if their start is slow or fails.
+    /// Pods to start with the current template, or with [`Spec::fallback`]. List them in the next call, even if their start is slow or fails.
     pub start: Vec<Slot>,
     /// Pods to stop. Plan again when a pod is gone: its next revision starts only then.
     pub stop: Vec<Slot>,

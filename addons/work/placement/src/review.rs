@@ -80,7 +80,9 @@ impl Planner {
         let rival = holder.filter(|holder| holder.node != self.node);
         // A rival may need the vote of this founder or member in order to join.
         let may_vote = spec.is_founder(&self.node, slot.ordinal) || (spec.is_etcd() && has_volume);
-        let can_replace = fits && !is_unable && (!spec.lacks_images || slot.state == SlotState::Waiting);
+        let may_fall_back = spec.may_fall_back(&slot);
+        let has_nothing_to_lose = slot.state == SlotState::Waiting && !may_fall_back;
+        let is_replaced = is_due && fits && !is_unable && (!spec.lacks_images || has_nothing_to_lose);
         match (pod, rival) {
             (Some(pod), Some(rival)) => {
                 if yields(spec, &slot, &rival)
@@ -90,11 +92,12 @@ impl Planner {
                     return None;
                 }
             }
-            (Some(pod), None) if is_due && can_replace && !slot.is_leaving => {
-                round.plan.stop.push(pod.clone())
-            }
+            (Some(pod), None) if is_replaced && !slot.is_leaving => round.plan.stop.push(pod.clone()),
             (Some(_), None) => {}
             (None, Some(_)) if !may_vote => return None,
+            (None, None) if may_fall_back && !is_replaced && !slot.is_leaving => {
+                round.plan.start.push(slot.clone())
+            }
             (None, None) if (slot.is_leaving || !fits) && !may_vote => {
                 return has_volume.then_some(Slot { state: SlotState::Parked, ..slot });
             }

@@ -72,7 +72,7 @@ impl Planner {
     pub(crate) fn is_due(&self, round: &mut Round<'_>, spec: &Spec, slot: &Slot) -> bool {
         if matches!(spec.mode, Mode::Scheduled(..)) {
             return false;
-        } else if slot.state <= SlotState::Waiting || spec.job().is_some() {
+        } else if (slot.state <= SlotState::Waiting && !spec.may_fall_back(slot)) || spec.job().is_some() {
             return true;
         }
         let holders = self.holders(round, &slot.workload, spec, Some(slot));
@@ -142,6 +142,6 @@ impl Held {
     }
 
     fn awaits_rollout(&self, spec: &Spec) -> bool {
-        self.ordinal < spec.replicas && self.is_alive && !self.is_current && self.state > SlotState::Waiting
+        self.ordinal < spec.replicas && self.is_alive && !self.is_current && self.state >= SlotState::Waiting
     }
 }

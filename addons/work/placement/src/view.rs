@@ -58,6 +58,8 @@ pub struct Spec {
     pub rollout: Rollout,
     /// Time for which a new replica must be ready before the rollout continues.
     pub min_ready_ms: u64,
+    /// An earlier revision that has been ready on this machine, and that it can start again.
+    pub fallback: Option<u64>,
     /// Whether this machine still lacks the images of this revision.
     pub lacks_images: bool,
     /// Whether a replica first starts when all lower ordinals are ready.
@@ -238,6 +240,14 @@ impl Spec {
     /// The name of a volume claim that does not exist.
     pub fn missing_claim(&self) -> Option<&str> {
         self.claims.iter().find(|(_, uid)| uid.is_none()).map(|(name, _)| name.as_str())
+    }
+
+    /// Whether a slot without processes may return to its earlier revision until the rollout reaches it.
+    pub(crate) fn may_fall_back(&self, slot: &Slot) -> bool {
+        slot.state == SlotState::Waiting
+            && slot.revision != self.revision
+            && self.fallback == Some(slot.revision)
+            && self.rollout != Rollout::OnDelete
     }
 
     /// Whether a drain leaves its replicas on this machine.

@@ -7,7 +7,7 @@ use work_sim::{BROKEN, Condition, GIB, World, spec};
 use crate::{running, worlds};
 
 fn version(replicas: u32, revision: u64, rollout: Rollout) -> Spec {
-    Spec { revision, rollout, ..spec(replicas) }
+    Spec { revision, rollout, fallback: Some(0), ..spec(replicas) }
 }
 
 fn is_updated(world: &World, replicas: u32, revision: u64) -> bool {
@@ -53,6 +53,24 @@ fn a_broken_update_leaves_a_single_replica_serving_through_an_agents_restart() {
         world.submit(1, "web", version(1, 0, rollout));
         world.always(30, |world| world.ready("web") == hosts);
         assert!(is_updated(&world, 1, 0));
+    }
+}
+
+#[test]
+fn a_replica_returns_to_its_revision_after_a_reboot_while_its_update_is_stuck() {
+    let broken = version(1, BROKEN, Rollout::Rolling { surge: 1, unavailable: 0 });
+    let misspelt = Spec { lacks_images: true, ..version(1, 1, Rollout::Descending) };
+    for stuck in [broken, misspelt] {
+        for (mut world, hosts) in running(2, spec(1)) {
+            world.submit(0, "web", stuck.clone());
+            world.run(30);
+            world.set(hosts[0], Condition::Off);
+            world.set(hosts[0], Condition::Up);
+            world.until(20, |world| world.ready("web") == hosts);
+            world.always(30, |world| world.ready("web") == hosts);
+            world.submit(0, "web", version(1, 2, stuck.rollout));
+            world.until(60, |world| is_updated(world, 1, 2));
+        }
     }
 }
 
