@@ -87,7 +87,9 @@ async fn read_reply(response: Response<Incoming>, copies: impl Fn()) -> Result<O
     let body = Limited::new(body, REPLY_MAX).collect().await;
     let json = body.map_err(|error| anyhow!("cannot read podman's reply: {error}"))?.to_bytes();
     let values = serde_json::Deserializer::from_slice(&json).into_iter().map_while(Result::ok);
-    let reply: Value = values.last().unwrap_or_default();
+    // podman sends the path of a mount as plain text.
+    let path = || json.starts_with(b"/").then(|| String::from_utf8_lossy(&json).trim_end().into());
+    let reply: Value = values.last().or_else(path).unwrap_or_default();
     match (status, reply["error"].as_str().or(reply["message"].as_str())) {
         (404, _) => Ok(None),
         (..400, None) => Ok(Some(reply)),

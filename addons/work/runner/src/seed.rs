@@ -18,7 +18,10 @@ use crate::{name, volumes};
 /// Creates the volumes of a container that are seeded and do not exist yet. `image` is podman's description of it.
 pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
     let is_new = |(_, volume, top): &(&str, &work_model::Volume, std::path::PathBuf)| {
-        volume.is_seeded && volume.sub_path.is_none() && volumes::stored(&task.name, volume).is_some() && !top.exists()
+        volume.is_seeded
+            && volume.sub_path.is_none()
+            && volumes::stored(&task.name, volume).is_some()
+            && !top.exists()
     };
     let new: Vec<_> = volumes::sources(task).filter(is_new).collect();
     if new.is_empty() {
@@ -30,9 +33,12 @@ pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
     call("POST", "containers/create", unmounted).await?;
     let copied = async {
         let root = call("POST", &format!("containers/{}/mount", task.id()), Value::Null).await?;
-        let root = File::open(root.as_ref().and_then(Value::as_str).context("podman cannot mount the image")?)?;
+        let root =
+            File::open(root.as_ref().and_then(Value::as_str).context("podman cannot mount the image")?)?;
         for (path, _, top) in new {
-            copy(&root, path, &top, &task.id()).await.with_context(|| format!("cannot copy the image's {path}"))?;
+            copy(&root, path, &top, &task.id())
+                .await
+                .with_context(|| format!("cannot copy the image's {path}"))?;
         }
         anyhow::Ok(())
     };
@@ -42,7 +48,13 @@ pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
 /// Copies to a place that no pod sees, because another pod of the same claim could put links in the way.
 async fn copy(root: &File, path: &str, top: &Path, container: &str) -> Result<()> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let source = match openat2(root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS) {
+    let source = match openat2(
+        root,
+        path,
+        flags,
+        Mode::empty(),
+        ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS,
+    ) {
         Err(rustix::io::Errno::NOENT | rustix::io::Errno::NOTDIR) => return Ok(()),
         source => File::from(source?),
     };
@@ -50,7 +62,11 @@ async fn copy(root: &File, path: &str, top: &Path, container: &str) -> Result<()
     name::remove(partial.clone()).await?;
     DirBuilder::new().recursive(true).mode(0o700).create(&partial)?;
     let mut cp = Command::new("cp");
-    cp.current_dir(volumes::reopened(&source)).args(["-RP", "--preserve=mode,ownership,timestamps,links", "."]);
+    cp.current_dir(volumes::reopened(&source)).args([
+        "-RP",
+        "--preserve=mode,ownership,timestamps,links",
+        ".",
+    ]);
     let is_copied = cp.arg(&partial).kill_on_drop(true).status().await?.success();
     if is_copied {
         let copy = File::open(&partial)?;
