@@ -65,7 +65,8 @@ impl InternetGateway {
         let _entered = runtime.enter();
         let (device, stack) = stack::open()?;
         let surroundings = Surroundings::open(mesh_index)?;
-        let internet = Arc::new(Internet { routes: ServedRoutes::default(), surroundings, own: ArcSwap::default() });
+        let internet =
+            Arc::new(Internet { routes: ServedRoutes::default(), surroundings, own: ArcSwap::default() });
         internet.routes.set(stack.serve_everything(GUEST_MTU));
         let dialer = UpstreamDialer::new(Network::Stack(stack.clone()), zone);
         let common = ServiceProxy::by(vec![], dialer, ASSOCIATION_IDLE).common;
@@ -131,7 +132,8 @@ impl Internet {
 
     fn permit(&self, destination: IpAddr) -> Result<(), DialError> {
         let is_disguised = DISGUISED.iter().any(|range| range.contains(&destination));
-        let is_far = !is_disguised && self.still_permits(destination) && !self.surroundings.is_attached(destination);
+        let is_far =
+            !is_disguised && self.still_permits(destination) && !self.surroundings.is_attached(destination);
         is_far.then_some(()).ok_or(DialError::NotRouted(destination))
     }
 }

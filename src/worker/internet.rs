@@ -28,7 +28,8 @@ impl<D: Device> Worker<D> {
     ) {
         let from = Port::Guest(guest);
         let is_own = |parsed: &Packet| tables.port(parsed.source) == Some(from);
-        let outward = Packet::parse(packet).ok().filter(|it| tables.is_internet(it.destination) && is_own(it));
+        let outward =
+            Packet::parse(packet).ok().filter(|it| tables.is_internet(it.destination) && is_own(it));
         match (access, outward) {
             (InternetAccess::Direct, Some(parsed)) if !tables.uses_exit(parsed.destination) => {
                 self.send_directly(tables, &parsed, offload, packet, sending);
@@ -75,7 +76,8 @@ impl Shared {
             return;
         }
         let shared = Arc::downgrade(self);
-        let deliver = move |offload, packet: &[u8]| deliver_reply(&shared, offload, packet).unwrap_or_default();
+        let deliver =
+            move |offload, packet: &[u8]| deliver_reply(&shared, offload, packet).unwrap_or_default();
         match InternetGateway::start(mesh_index, zone, deliver) {
             Ok(gateway) => drop(self.internet.set(gateway)),
             Err(error) => tracing::error!(%error, "guests cannot reach the internet: restart the node"),

@@ -33,7 +33,11 @@ pub(crate) fn read(keys: &mut Keys<'_>, deploy: &mut Keys<'_>, document: &Docume
         environment: environment(keys, document),
         pull: keys.take("pull_policy", pull).unwrap_or(Pull::Missing),
         security: security(keys),
-        input: if keys.scalar("stdin_open", units::boolean) == Some(true) { Input::Open } else { Input::Closed },
+        input: if keys.scalar("stdin_open", units::boolean) == Some(true) {
+            Input::Open
+        } else {
+            Input::Closed
+        },
         has_terminal: keys.scalar("tty", units::boolean).unwrap_or_default(),
         ..Container::default()
     };
@@ -58,7 +62,9 @@ pub(crate) fn pairs(written: Environment) -> Vec<(String, Option<String>)> {
     };
     match written {
         Environment::List(items) => items.into_iter().map(split).collect(),
-        Environment::KvPair(map) => map.into_iter().map(|(name, value)| (name, value.map(|it| it.to_string()))).collect(),
+        Environment::KvPair(map) => {
+            map.into_iter().map(|(name, value)| (name, value.map(|it| it.to_string()))).collect()
+        }
     }
 }
 
@@ -96,9 +102,12 @@ fn pull(policy: PullPolicy) -> Result<Pull> {
 
 fn security(keys: &mut Keys<'_>) -> Security {
     let mut capabilities = |key| -> BTreeSet<_> {
-        keys.each(key, |name: String| Ok(name.to_uppercase().trim_start_matches("CAP_").into())).into_iter().collect()
+        keys.each(key, |name: String| Ok(name.to_uppercase().trim_start_matches("CAP_").into()))
+            .into_iter()
+            .collect()
     };
-    let mut security = Security { added: capabilities("cap_add"), dropped: capabilities("cap_drop"), ..Security::default() };
+    let mut security =
+        Security { added: capabilities("cap_add"), dropped: capabilities("cap_drop"), ..Security::default() };
     security.account = keys.text("user").filter(|user| !user.is_empty());
     security.groups = keys.each("group_add", |group: String| units::count(&group));
     security.is_read_only = keys.scalar("read_only", units::boolean).unwrap_or_default();
@@ -121,7 +130,11 @@ fn words(command: Command) -> Result<Vec<String>> {
     }
 }
 
-fn set_command(container: &mut Container, entrypoint: Option<Vec<String>>, command: Option<Vec<String>>) -> Result<()> {
+fn set_command(
+    container: &mut Container,
+    entrypoint: Option<Vec<String>>,
+    command: Option<Vec<String>>,
+) -> Result<()> {
     let is_cleared = entrypoint.is_some() || command.is_some();
     let has_no_entrypoint = entrypoint.as_ref().is_some_and(|words| words.concat().is_empty());
     if has_no_entrypoint {
@@ -141,15 +154,19 @@ fn set_probes(container: &mut Container, check: Healthcheck) -> Result<()> {
     let command = match check.test.filter(|_| !check.disable) {
         None => return Ok(()),
         Some(HealthcheckTest::Single(line)) => shell(&line),
-        Some(HealthcheckTest::Multiple(words)) => match words.split_first().map(|(kind, rest)| (kind.as_str(), rest)) {
-            Some(("NONE", _)) => return Ok(()),
-            Some(("CMD", command)) => command.to_vec(),
-            Some(("CMD-SHELL", line)) => shell(&line.join(" ")),
-            _ => bail!("the list in `test` must start with CMD, CMD-SHELL or NONE"),
-        },
+        Some(HealthcheckTest::Multiple(words)) => {
+            match words.split_first().map(|(kind, rest)| (kind.as_str(), rest)) {
+                Some(("NONE", _)) => return Ok(()),
+                Some(("CMD", command)) => command.to_vec(),
+                Some(("CMD-SHELL", line)) => shell(&line.join(" ")),
+                _ => bail!("the list in `test` must start with CMD, CMD-SHELL or NONE"),
+            }
+        }
     };
     let seconds = |text: Option<String>, default| {
-        anyhow::Ok(Some(units::seconds(&text.unwrap_or_default())?).filter(|time| *time > 0).unwrap_or(default))
+        anyhow::Ok(
+            Some(units::seconds(&text.unwrap_or_default())?).filter(|time| *time > 0).unwrap_or(default),
+        )
     };
     let probe = Probe {
         handler: Handler::Exec(command),
@@ -170,9 +187,12 @@ fn set_probes(container: &mut Container, check: Healthcheck) -> Result<()> {
 fn set_resources(container: &mut Container, keys: &mut Keys<'_>, mut resources: Keys<'_>) {
     let mut limits = resources.section("limits");
     let mut reserved = resources.section("reservations");
-    container.memory_bytes = limits.scalar("memory", units::bytes).or(keys.scalar("mem_limit", units::bytes)).unwrap_or(0);
-    container.millicpus = limits.scalar("cpus", units::millicpus).or(keys.scalar("cpus", units::millicpus)).unwrap_or(0);
-    container.memory_request_bytes = reserved.scalar("memory", units::bytes).or(keys.scalar("mem_reservation", units::bytes));
+    container.memory_bytes =
+        limits.scalar("memory", units::bytes).or(keys.scalar("mem_limit", units::bytes)).unwrap_or(0);
+    container.millicpus =
+        limits.scalar("cpus", units::millicpus).or(keys.scalar("cpus", units::millicpus)).unwrap_or(0);
+    container.memory_request_bytes =
+        reserved.scalar("memory", units::bytes).or(keys.scalar("mem_reservation", units::bytes));
     container.millicpus_request = reserved.scalar("cpus", units::millicpus);
     [limits, reserved, resources].into_iter().for_each(Keys::finish);
 }

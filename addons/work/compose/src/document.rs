@@ -62,7 +62,11 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     ensure!(path.metadata().map_err(unreadable)?.is_file(), "{name} is not a regular file");
     let mut bytes = vec![];
     File::open(path).map_err(unreadable)?.take(FILES_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-    ensure!(bytes.len() <= FILES_BYTES_MAX, "{name} exceeds {} MiB: put it into the image", FILES_BYTES_MAX >> 20);
+    ensure!(
+        bytes.len() <= FILES_BYTES_MAX,
+        "{name} exceeds {} MiB: put it into the image",
+        FILES_BYTES_MAX >> 20
+    );
     Ok(bytes)
 }
 
@@ -83,14 +87,19 @@ fn interpolate(value: &mut Value, place: &str, variables: &Variables, problems: 
         Value::Bool(flag) => *value = flag.to_string().into(),
         Value::Number(number) => *value = number.to_string().into(),
         Value::String(text) => *text = problems.note(place, variables.interpolate(text)).unwrap_or_default(),
-        Value::Sequence(items) => items.iter_mut().for_each(|item| interpolate(item, place, variables, problems)),
+        Value::Sequence(items) => {
+            items.iter_mut().for_each(|item| interpolate(item, place, variables, problems))
+        }
         Value::Mapping(mapping) => {
             for (key, item) in mapping {
                 interpolate(item, &join(place, key.as_str().unwrap_or_default()), variables, problems);
             }
         }
         Value::Tagged(tagged) => {
-            problems.add(place, format!("{} merges files: use the output of `docker compose config`", tagged.tag));
+            problems.add(
+                place,
+                format!("{} merges files: use the output of `docker compose config`", tagged.tag),
+            );
             *value = Value::Null;
         }
     }

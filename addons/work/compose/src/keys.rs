@@ -10,21 +10,38 @@ use serde::de::DeserializeOwned;
 use serde_norway::{Mapping, Value};
 
 /// The nested keys for which `docker-compose-types` expects a number or a boolean instead of a text.
-const TYPED: [&str; 7] = ["create_host_path", "disable", "nocopy", "read_only", "required", "restart", "retries"];
+const TYPED: [&str; 7] =
+    ["create_host_path", "disable", "nocopy", "read_only", "required", "restart", "retries"];
 
 /// The alternatives to keys that have no meaning here.
 const ALTERNATIVES: [(&[&str], &str); 9] = [
     (&["build", "develop"], "no machine builds images: build and push it, and give only `image`"),
     (
-        &["privileged", "devices", "device_cgroup_rules", "gpus", "pid", "ipc", "uts", "userns_mode", "cgroup"],
+        &[
+            "privileged",
+            "devices",
+            "device_cgroup_rules",
+            "gpus",
+            "pid",
+            "ipc",
+            "uts",
+            "userns_mode",
+            "cgroup",
+        ],
         "a replica has no access to its machine: remove it, or run this service there and use `hopmesh publish`",
     ),
-    (&["network_mode"], "each replica has its own address on the mesh: remove it, and use the names of services"),
+    (
+        &["network_mode"],
+        "each replica has its own address on the mesh: remove it, and use the names of services",
+    ),
     (&["extends", "include"], "only one file is read: use the output of `docker compose config`"),
     (&["volumes_from"], "mount the same named volume in both services"),
     (&["dns"], "replicas use their machine's DNS server: remove it, and see `hopmesh dns`"),
     (&["init", "stop_signal"], "remove it, and handle signals in the entry point; it receives SIGTERM"),
-    (&["ulimits", "pids_limit", "memswap_limit", "cpu_shares", "sysctls"], "the machine's offer decides this: remove it"),
+    (
+        &["ulimits", "pids_limit", "memswap_limit", "cpu_shares", "sysctls"],
+        "the machine's offer decides this: remove it",
+    ),
     (&["ipam", "ipv4_address", "ipv6_address"], "the mesh assigns addresses: remove it, and use names"),
 ];
 
@@ -67,7 +84,11 @@ impl<'a> Keys<'a> {
     }
 
     /// Parses and converts the value of a key. `None` if it is absent or has a problem.
-    pub(crate) fn take<T: DeserializeOwned, U>(&mut self, key: &str, convert: impl FnOnce(T) -> Result<U>) -> Option<U> {
+    pub(crate) fn take<T: DeserializeOwned, U>(
+        &mut self,
+        key: &str,
+        convert: impl FnOnce(T) -> Result<U>,
+    ) -> Option<U> {
         let value = self.rest.shift_remove(key).filter(|value| !value.is_null())?;
         self.note(key, parse(value).and_then(convert))
     }
@@ -82,9 +103,18 @@ impl<'a> Keys<'a> {
     }
 
     /// Converts each item of a list, or a single text.
-    pub(crate) fn each<T: DeserializeOwned, U>(&mut self, key: &str, mut convert: impl FnMut(T) -> Result<U>) -> Vec<U> {
-        let items = self.take(key, |value: Value| if value.is_string() { Ok(vec![value]) } else { parse(value) });
-        items.into_iter().flatten().filter_map(|item| self.note(key, parse(item).and_then(&mut convert))).collect()
+    pub(crate) fn each<T: DeserializeOwned, U>(
+        &mut self,
+        key: &str,
+        mut convert: impl FnMut(T) -> Result<U>,
+    ) -> Vec<U> {
+        let items =
+            self.take(key, |value: Value| if value.is_string() { Ok(vec![value]) } else { parse(value) });
+        items
+            .into_iter()
+            .flatten()
+            .filter_map(|item| self.note(key, parse(item).and_then(&mut convert)))
+            .collect()
     }
 
     /// The keys below a key.
@@ -130,9 +160,11 @@ impl<'a> Keys<'a> {
     pub(crate) fn finish(self) {
         for (key, _) in self.rest.iter().filter(|(_, value)| crate::is_set(value)) {
             let key = key.as_str().unwrap_or("?");
-            let alternative = ALTERNATIVES.iter().find(|(keys, _)| keys.contains(&key)).map(|(_, text)| *text);
+            let alternative =
+                ALTERNATIVES.iter().find(|(keys, _)| keys.contains(&key)).map(|(_, text)| *text);
             if !key.starts_with("x-") {
-                let problem = alternative.unwrap_or("this key is unknown or not supported: correct or remove it");
+                let problem =
+                    alternative.unwrap_or("this key is unknown or not supported: correct or remove it");
                 self.problems.add(&join(&self.place, key), problem);
             }
         }
@@ -149,7 +181,9 @@ pub(crate) fn parse<T: DeserializeOwned>(mut value: Value) -> Result<T> {
     let as_texts = T::deserialize(&value);
     restore_types(&mut value);
     as_texts.or_else(|_| T::deserialize(&value)).map_err(|error| match error.to_string() {
-        text if text.contains("untagged") => anyhow!("Compose's reference describes no such value: correct it"),
+        text if text.contains("untagged") => {
+            anyhow!("Compose's reference describes no such value: correct it")
+        }
         text => anyhow!("{text}"),
     })
 }

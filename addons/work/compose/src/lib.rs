@@ -121,7 +121,7 @@ pub fn owns(project: &str, key: &Key, manifest: &Manifest) -> bool {
             Content::Workload(workload) => is_labelled(&workload.template.labels),
             Content::Service { selector, .. } => is_labelled(selector),
             Content::Empty => key.kind == Kind::Claim && manifest.kubernetes.is_none(),
-            Content::Data(_) | Content::Node { .. } => false,
+            Content::Data(_) | Content::Node { .. } | Content::Policy { .. } => false,
         }
 }
 
@@ -129,7 +129,8 @@ impl Project {
     /// Whether an object of this project is a name that one of the file's services no longer has.
     pub fn has_dropped(&self, key: &Key, content: &Content) -> bool {
         let Content::Service { selector, .. } = content else { return false };
-        let workload = selector.get(SERVICE_LABEL).map(|service| self::key(Kind::Workload, service, &self.name));
+        let workload =
+            selector.get(SERVICE_LABEL).map(|service| self::key(Kind::Workload, service, &self.name));
         !self.has(key) && workload.is_some_and(|workload| self.has(&workload))
     }
 
@@ -160,5 +161,7 @@ fn label(name: &str) -> String {
 
 /// A value that is not empty or false.
 fn is_set(value: &Value) -> bool {
-    !value.is_null() && !matches!(value.as_str(), Some("" | "false")) && value.as_sequence().is_none_or(|list| !list.is_empty())
+    !value.is_null()
+        && !matches!(value.as_str(), Some("" | "false"))
+        && value.as_sequence().is_none_or(|list| !list.is_empty())
 }

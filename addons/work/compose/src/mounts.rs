@@ -62,11 +62,14 @@ impl<'a> Sources<'a> {
         }
         for (kind, _) in FILE_KEYS {
             for (name, mut keys) in top.sections(kind) {
-                let variable = |name: &str| Ok(document.variables.get(name).with_context(|| format!("set {name}"))?.into());
+                let variable = |name: &str| {
+                    Ok(document.variables.get(name).with_context(|| format!("set {name}"))?.into())
+                };
                 let has_source = ["file", "environment", "content"].iter().any(|key| keys.has(key));
                 keys.note("file", has_source.then_some(()).context("give a file or `environment`"));
                 let file = keys.scalar("file", |path| read(&document.folder.join(path)));
-                let content = file.or(keys.scalar("environment", variable)).or(keys.text("content").map(Vec::from));
+                let content =
+                    file.or(keys.scalar("environment", variable)).or(keys.text("content").map(Vec::from));
                 sources.files.insert((kind, name), content.unwrap_or_default());
                 keys.ignore(&["name", "labels"]);
                 keys.finish();
@@ -76,7 +79,13 @@ impl<'a> Sources<'a> {
     }
 
     /// Adds a service's volumes and files to its container, and their claims to the project.
-    pub(crate) fn mount(&self, keys: &mut Keys<'_>, (service, replicas): (&str, u32), container: &mut Container, project: &mut Project) {
+    pub(crate) fn mount(
+        &self,
+        keys: &mut Keys<'_>,
+        (service, replicas): (&str, u32),
+        container: &mut Container,
+        project: &mut Project,
+    ) {
         keys.each("volumes", |written| {
             let Mount { source, target, kind, volume } = match written {
                 Volumes::Simple(text) => Mount::short(&text),
@@ -87,8 +96,13 @@ impl<'a> Sources<'a> {
                 "bind" => return self.copy(&source, &target, volume.is_read_only, container),
                 "tmpfs" => return add_memory(container, &target),
                 "volume" if source.is_empty() && replicas <= 1 => &anonymous,
-                "volume" if source.is_empty() => bail!("the replicas would share {target}: name the volume, or use `tmpfs`"),
-                "volume" => self.volumes.get(&source).with_context(|| format!("declare {source} in the file's `volumes`"))?,
+                "volume" if source.is_empty() => {
+                    bail!("the replicas would share {target}: name the volume, or use `tmpfs`")
+                }
+                "volume" => self
+                    .volumes
+                    .get(&source)
+                    .with_context(|| format!("declare {source} in the file's `volumes`"))?,
                 _ => bail!("the type {kind} is not supported: use a named volume"),
             };
             let (Claim::Own(key) | Claim::External(key)) = claim;
@@ -107,16 +121,27 @@ impl<'a> Sources<'a> {
         }
     }
 
-    fn add_declared(&self, (kind, folder): (&'static str, &str), item: Value, container: &mut Container) -> Result<()> {
+    fn add_declared(
+        &self,
+        (kind, folder): (&'static str, &str),
+        item: Value,
+        container: &mut Container,
+    ) -> Result<()> {
         let (source, target, mode) = match parse(Value::Sequence(vec![item]))? {
             Secrets::Simple(names) => (names.concat(), None, None),
             Secrets::Advanced(mut items) => {
                 let long = items.remove(0);
-                ensure!(long.uid.or(long.gid).is_none(), "files belong to root: remove `uid`, `gid` and `mode`");
+                ensure!(
+                    long.uid.or(long.gid).is_none(),
+                    "files belong to root: remove `uid`, `gid` and `mode`"
+                );
                 (long.source, long.target, long.mode)
             }
         };
-        let content = self.files.get(&(kind, source.clone())).with_context(|| format!("declare {source} in the file's `{kind}`"))?;
+        let content = self
+            .files
+            .get(&(kind, source.clone()))
+            .with_context(|| format!("declare {source} in the file's `{kind}`"))?;
         let target = Path::new(folder).join(target.unwrap_or(source));
         add_file(container, &target, content, mode.as_deref().map(units::mode).transpose()?)
     }
@@ -135,7 +160,10 @@ impl<'a> Sources<'a> {
         while let Some((from, to)) = pending.pop() {
             let real = from.canonicalize().ok().filter(|real| real.starts_with(&self.document.folder));
             let real = real.with_context(|| {
-                format!("{} is not in this file's folder: copy it there, or use a named volume", from.display())
+                format!(
+                    "{} is not in this file's folder: copy it there, or use a named volume",
+                    from.display()
+                )
             })?;
             if real.is_dir() {
                 container.directories.insert(to.to_string_lossy().into());
@@ -143,7 +171,10 @@ impl<'a> Sources<'a> {
                     let name = entry?.file_name();
                     pending.push((real.join(&name), to.join(name)));
                     entries += 1;
-                    ensure!(entries < ENTRIES_MAX, "{source} has over {ENTRIES_MAX} files: put them into the image");
+                    ensure!(
+                        entries < ENTRIES_MAX,
+                        "{source} has over {ENTRIES_MAX} files: put them into the image"
+                    );
                 }
             } else {
                 let is_executable = real.metadata()?.mode() & 0o111 != 0;
@@ -195,9 +226,16 @@ impl Mount {
 }
 
 fn add_memory(container: &mut Container, target: &str) -> Result<()> {
-    ensure!(!target.contains(':'), "the memory limit bounds it, and all users may write: remove the options of {target}");
+    ensure!(
+        !target.contains(':'),
+        "the memory limit bounds it, and all users may write: remove the options of {target}"
+    );
     let name = format!("memory-{}", container.volumes.values().filter(|volume| volume.is_memory).count());
-    container.volumes.entry(target.trim_end_matches('/').into()).or_insert(Volume { name, is_memory: true, ..Volume::default() });
+    container.volumes.entry(target.trim_end_matches('/').into()).or_insert(Volume {
+        name,
+        is_memory: true,
+        ..Volume::default()
+    });
     Ok(())
 }
 
@@ -205,7 +243,11 @@ fn add_file(container: &mut Container, target: &Path, content: &[u8], mode: Opti
     let target = target.to_str().with_context(|| format!("the name {} is not UTF-8", target.display()))?;
     let encoded = BASE64.encode(content);
     let total = container.files.values().chain([&encoded]).map(String::len).sum::<usize>();
-    ensure!(total <= BASE64.encode_len(FILES_BYTES_MAX), "the files exceed {} MiB: put them into the image", FILES_BYTES_MAX >> 20);
+    ensure!(
+        total <= BASE64.encode_len(FILES_BYTES_MAX),
+        "the files exceed {} MiB: put them into the image",
+        FILES_BYTES_MAX >> 20
+    );
     container.files.insert(target.into(), encoded);
     container.modes.extend(mode.map(|mode| (target.into(), mode)));
     Ok(())

@@ -50,9 +50,14 @@ pub(crate) fn declared(top: &mut Keys<'_>, project: &mut Project) -> Vec<String>
     let mut names = vec![];
     for (name, mut keys) in top.sections("networks") {
         keys.only("driver", &["bridge", "overlay"]);
-        let refuse = |remedy: &str, text: &str| if crate::units::boolean(text)? { bail!("{remedy}") } else { Ok(()) };
-        keys.scalar("internal", |text| refuse("the machine decides this: remove it, and see `hopmesh work offer --no-internet`", text));
-        keys.scalar("external", |text| refuse("remove it; a service of another project has the name SERVICE.PROJECT", text));
+        let refuse =
+            |remedy: &str, text: &str| if crate::units::boolean(text)? { bail!("{remedy}") } else { Ok(()) };
+        keys.scalar("internal", |text| {
+            refuse("the machine decides this: remove it, and see `hopmesh work offer --no-internet`", text)
+        });
+        keys.scalar("external", |text| {
+            refuse("remove it; a service of another project has the name SERVICE.PROJECT", text)
+        });
         keys.ignore(&["name", "labels", "attachable", "enable_ipv6"]);
         keys.finish();
         names.push(name);
@@ -64,13 +69,21 @@ pub(crate) fn declared(top: &mut Keys<'_>, project: &mut Project) -> Vec<String>
 }
 
 impl Network {
-    pub(crate) fn read(service: &str, keys: &mut Keys<'_>, networks: &[String], project: &mut Project) -> Self {
+    pub(crate) fn read(
+        service: &str,
+        keys: &mut Keys<'_>,
+        networks: &[String],
+        project: &mut Project,
+    ) -> Self {
         let mut network = Self::default();
         keys.note("name", network.add_name(service));
         keys.scalar("container_name", |name| network.add_name(name));
         for (name, mut settings) in keys.sections("networks") {
             let is_declared = name == "default" || networks.contains(&name);
-            keys.note("networks", is_declared.then_some(()).with_context(|| format!("declare {name} in the file's `networks`")));
+            keys.note(
+                "networks",
+                is_declared.then_some(()).with_context(|| format!("declare {name} in the file's `networks`")),
+            );
             settings.each("aliases", |alias: String| network.add_name(&alias));
             settings.finish();
         }
@@ -95,7 +108,11 @@ impl Network {
             node_port: Some(port.number).filter(|number| NODE_PORTS.contains(number)),
             ..PortOptions::default()
         };
-        let options = ServiceOptions { includes_unready: true, ports: ports.iter().map(options).collect(), ..ServiceOptions::default() };
+        let options = ServiceOptions {
+            includes_unready: true,
+            ports: ports.iter().map(options).collect(),
+            ..ServiceOptions::default()
+        };
         Content::Service { selector, ports, options }
     }
 
@@ -112,9 +129,14 @@ impl Network {
         let mut parts = numbers.rsplitn(3, ':');
         let targets = range(parts.next().unwrap_or_default())?;
         let published = parts.next().filter(|part| !part.is_empty()).map_or(Ok(targets.clone()), range)?;
-        ensure!(targets.len() == 1 || targets.len() == published.len(), "{text}: the two ranges differ in length");
+        ensure!(
+            targets.len() == 1 || targets.len() == published.len(),
+            "{text}: the two ranges differ in length"
+        );
         if parts.next().is_some_and(|address| !["", "0.0.0.0", "::", "[::]"].contains(&address)) {
-            project.notes.insert("The address before a port has no effect: the access policy decides who can connect.".into());
+            project.notes.insert(
+                "The address before a port has no effect: the access policy decides who can connect.".into(),
+            );
         }
         for (number, target) in published.zip(targets) {
             self.add_port(Port { number, is_udp: protocol == "udp" }, target)?;
@@ -129,9 +151,18 @@ impl Network {
         };
         for &known in self.ports.iter().filter(|known| **known != (port, target)) {
             let collides = known.0 == port || hides(known, (port, target)) || hides((port, target), known);
-            ensure!(!collides, "{}:{target} collides with {}:{}: publish another number", port.number, known.0.number, known.1);
+            ensure!(
+                !collides,
+                "{}:{target} collides with {}:{}: publish another number",
+                port.number,
+                known.0.number,
+                known.1
+            );
         }
-        ensure!(self.ports.len() < crate::limits::PORTS_MAX, "every port is open without this key: list fewer");
+        ensure!(
+            self.ports.len() < crate::limits::PORTS_MAX,
+            "every port is open without this key: list fewer"
+        );
         if !self.ports.contains(&(port, target)) {
             self.ports.push((port, target));
         }
@@ -143,7 +174,10 @@ pub(crate) fn resolver(keys: &mut Keys<'_>) -> Resolver {
     let host = |(written, value): (String, Option<String>)| {
         let text = value.map_or(written.clone(), |value| format!("{written}:{value}"));
         let (name, address) = text.split_once(':').with_context(|| format!("{text} is not NAME=ADDRESS"))?;
-        ensure!(address != "host-gateway", "a replica reaches its machine only through the mesh: use `hopmesh publish` there");
+        ensure!(
+            address != "host-gateway",
+            "a replica reaches its machine only through the mesh: use `hopmesh publish` there"
+        );
         let address: IpAddr = address.trim_matches(['[', ']']).parse().with_context(|| text.clone())?;
         Ok((address, vec![name.to_owned()]))
     };
@@ -158,5 +192,7 @@ pub(crate) fn resolver(keys: &mut Keys<'_>) -> Resolver {
 fn range(text: &str) -> Result<RangeInclusive<u16>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let range = first.parse().ok().zip(last.parse().ok()).map(|(first, last)| first..=last);
-    range.filter(|range| *range.start() > 0 && !range.is_empty()).with_context(|| format!("{text:?} is not a port"))
+    range
+        .filter(|range| *range.start() > 0 && !range.is_empty())
+        .with_context(|| format!("{text:?} is not a port"))
 }

@@ -38,9 +38,16 @@ pub(crate) fn is_active(keys: &mut Keys<'_>, document: &Document) -> bool {
 }
 
 impl Service {
-    pub(crate) fn read(name: &str, keys: &mut Keys<'_>, sources: &Sources<'_>, networks: &[String], project: &mut Project) -> Self {
+    pub(crate) fn read(
+        name: &str,
+        keys: &mut Keys<'_>,
+        sources: &Sources<'_>,
+        networks: &[String],
+        project: &mut Project,
+    ) -> Self {
         let mut deploy = keys.section("deploy");
-        let replicas = deploy.scalar("replicas", units::count).or(keys.scalar("scale", units::count)).unwrap_or(1);
+        let replicas =
+            deploy.scalar("replicas", units::count).or(keys.scalar("scale", units::count)).unwrap_or(1);
         let mut main = container::read(keys, &mut deploy, sources.document);
         sources.mount(keys, (name, replicas), &mut main, project);
         let mut network = Network::read(name, keys, networks, project);
@@ -50,7 +57,8 @@ impl Service {
         let labels = keys.take("labels", |written| Ok(container::pairs(written))).unwrap_or_default();
         let template = Template {
             containers: vec![main],
-            labels: [(PROJECT_LABEL.into(), project.name.clone()), (SERVICE_LABEL.into(), label(name))].into(),
+            labels: [(PROJECT_LABEL.into(), project.name.clone()), (SERVICE_LABEL.into(), label(name))]
+                .into(),
             annotations: labels.into_iter().map(|(name, value)| (name, value.unwrap_or_default())).collect(),
             hostname,
             resolver: network::resolver(keys),
@@ -76,7 +84,10 @@ impl Service {
     pub(crate) fn into_objects(self, project: &str, grace_s: u32) -> Vec<(Key, Content)> {
         let labels = &self.workload.template.labels;
         let service = |name: &String| {
-            (key(Kind::Service, name, project), self.network.service(labels.clone(), *name == label(&self.name)))
+            (
+                key(Kind::Service, name, project),
+                self.network.service(labels.clone(), *name == label(&self.name)),
+            )
         };
         let mut objects: Vec<_> = self.network.names.iter().map(service).collect();
         let workload = Workload { grace_s, ..self.workload };
@@ -99,7 +110,11 @@ pub(crate) fn connect(services: &mut BTreeMap<String, Service>, project: &str, p
     }
 }
 
-fn resolve(services: &mut BTreeMap<String, Service>, need: Need, project: &str) -> Result<Option<Dependency>> {
+fn resolve(
+    services: &mut BTreeMap<String, Service>,
+    need: Need,
+    project: &str,
+) -> Result<Option<Dependency>> {
     let Need { service: name, condition, is_required, alias } = need;
     let Some(other) = services.get_mut(&name) else {
         ensure!(!is_required, "there is no service {name}, or COMPOSE_PROFILES lacks its profile");
@@ -111,8 +126,12 @@ fn resolve(services: &mut BTreeMap<String, Service>, need: Need, project: &str) 
         condition != Condition::Ready || workload.template.containers[0].readiness.is_some(),
         "{name} has no `healthcheck.test`, and the check of its image does not run: copy that into this file"
     );
-    ensure!(condition != Condition::Succeeded || workload.job().is_some(), "{name} never completes: remove its `restart`");
-    Ok((workload.replicas > 0).then(|| Dependency { workload: key(Kind::Workload, &name, project).name, condition }))
+    ensure!(
+        condition != Condition::Succeeded || workload.job().is_some(),
+        "{name} never completes: remove its `restart`"
+    );
+    Ok((workload.replicas > 0)
+        .then(|| Dependency { workload: key(Kind::Workload, &name, project).name, condition }))
 }
 
 fn waits_for_itself(services: &BTreeMap<String, Service>, name: &str) -> bool {
@@ -126,7 +145,12 @@ fn waits_for_itself(services: &BTreeMap<String, Service>, name: &str) -> bool {
 }
 
 fn needs(keys: &mut Keys<'_>) -> Vec<Need> {
-    let started = |service: &str| Need { service: service.into(), condition: Condition::Started, is_required: true, alias: None };
+    let started = |service: &str| Need {
+        service: service.into(),
+        condition: Condition::Started,
+        is_required: true,
+        alias: None,
+    };
     let mut needs = keys.each("links", |link: String| {
         let (service, alias) = link.split_once(':').unwrap_or((&link, &link));
         Ok(Need { alias: Some(alias.into()), ..started(service) })
@@ -146,7 +170,10 @@ fn needs(keys: &mut Keys<'_>) -> Vec<Need> {
 }
 
 fn condition(text: &str, restart: Option<bool>) -> Result<Condition> {
-    ensure!(restart != Some(true), "a service does not restart with another: remove `restart`, and let it reconnect");
+    ensure!(
+        restart != Some(true),
+        "a service does not restart with another: remove `restart`, and let it reconnect"
+    );
     match text {
         "service_started" => Ok(Condition::Started),
         "service_healthy" => Ok(Condition::Ready),
@@ -157,12 +184,16 @@ fn condition(text: &str, restart: Option<bool>) -> Result<Condition> {
 
 /// A service that does not restart after a success is a job, even if it never ends.
 fn mode(keys: &mut Keys<'_>, deploy: &mut Keys<'_>, replicas: u32) -> Mode {
-    let job = |restart, failures_max| Mode::Job(Job { parallelism: replicas, restart, failures_max, ..Job::default() });
+    let job = |restart, failures_max| {
+        Mode::Job(Job { parallelism: replicas, restart, failures_max, ..Job::default() })
+    };
     let parse = |text: &str, attempts: Option<u32>| match text {
         "always" | "unless-stopped" | "any" if attempts.is_none() => Ok(Mode::Replicated),
         "no" | "none" | "false" | "" => Ok(job(Restart::Never, 0)),
         "on-failure" => Ok(job(Restart::OnFailure, attempts.filter(|count| *count > 0).unwrap_or(u32::MAX))),
-        _ => bail!("write no, always, unless-stopped or on-failure; only the last can have a number of attempts"),
+        _ => bail!(
+            "write no, always, unless-stopped or on-failure; only the last can have a number of attempts"
+        ),
     };
     let short = keys.scalar("restart", |text| match text.split_once(':') {
         Some((text, attempts)) => parse(text, Some(units::count(attempts)?)),
@@ -187,12 +218,18 @@ fn selector(keys: &mut Keys<'_>, mut placement: Keys<'_>) -> Labels {
     let constraints = placement.each("constraints", |text: String| {
         let invalid = || format!("write {text:?} as node.hostname==NAME or node.labels.KEY==VALUE");
         let (name, value) = text.split_once("==").with_context(invalid)?;
-        let name = if name.trim() == "node.hostname" { Some("node") } else { name.trim().strip_prefix("node.labels.") };
+        let name = if name.trim() == "node.hostname" {
+            Some("node")
+        } else {
+            name.trim().strip_prefix("node.labels.")
+        };
         Ok((name.with_context(invalid)?.into(), value.trim().into()))
     });
     placement.finish();
     let architecture = keys.scalar("platform", |text| match text.split('/').collect::<Vec<_>>()[..] {
-        ["linux", architecture, ..] => Ok(("kubernetes.io/arch".into(), architecture.replace("x86_64", "amd64"))),
+        ["linux", architecture, ..] => {
+            Ok(("kubernetes.io/arch".into(), architecture.replace("x86_64", "amd64")))
+        }
         _ => bail!("write it as linux/amd64 or linux/arm64"),
     });
     constraints.into_iter().chain(architecture).collect()

@@ -18,25 +18,33 @@ pub(crate) fn count(text: &str) -> Result<u32> {
 pub(crate) fn bytes(text: &str) -> Result<u64> {
     let (number, unit) = split_number(text);
     let unit = unit.trim().to_lowercase();
-    let power = ["", "k", "m", "g", "t"].into_iter().zip(0..).find(|(name, _)| *name == unit.trim_end_matches(['i', 'b']));
-    let (number, (_, power)) = number.zip(power).with_context(|| format!("{text:?} is not a size such as 512m"))?;
+    let power = ["", "k", "m", "g", "t"]
+        .into_iter()
+        .zip(0..)
+        .find(|(name, _)| *name == unit.trim_end_matches(['i', 'b']));
+    let (number, (_, power)) =
+        number.zip(power).with_context(|| format!("{text:?} is not a size such as 512m"))?;
     Ok((number * 1024_f64.powi(power)) as u64)
 }
 
 pub(crate) fn millicpus(text: &str) -> Result<u32> {
-    let (Some(cores), "") = split_number(text) else { bail!("{text:?} is not a number of cores such as 0.5") };
+    let (Some(cores), "") = split_number(text) else {
+        bail!("{text:?} is not a number of cores such as 0.5")
+    };
     Ok((cores * 1e3).round() as u32)
 }
 
 /// A duration such as `1m30s`, rounded up to seconds.
 pub(crate) fn seconds(text: &str) -> Result<u32> {
-    const UNITS: [(&str, f64); 6] = [("ns", 1e-9), ("us", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
+    const UNITS: [(&str, f64); 6] =
+        [("ns", 1e-9), ("us", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
     let mut rest = if text == "0" { "" } else { text };
     let mut total = 0.0;
     while !rest.is_empty() {
         let (number, after) = split_number(rest);
         let unit = UNITS.iter().find_map(|(name, factor)| Some((after.strip_prefix(name)?, factor)));
-        let (number, (after, factor)) = number.zip(unit).with_context(|| format!("{text:?} is not a duration such as 1m30s"))?;
+        let (number, (after, factor)) =
+            number.zip(unit).with_context(|| format!("{text:?} is not a duration such as 1m30s"))?;
         total += number * factor;
         rest = after;
     }
@@ -46,7 +54,9 @@ pub(crate) fn seconds(text: &str) -> Result<u32> {
 /// Permission bits. They are octal with a leading zero.
 pub(crate) fn mode(text: &str) -> Result<u32> {
     let radix = if text.starts_with('0') { 8 } else { 10 };
-    u32::from_str_radix(text.trim_start_matches("0o"), radix).ok().with_context(|| format!("{text:?} is not a mode such as 0440"))
+    u32::from_str_radix(text.trim_start_matches("0o"), radix)
+        .ok()
+        .with_context(|| format!("{text:?} is not a mode such as 0440"))
 }
 
 fn split_number(text: &str) -> (Option<f64>, &str) {

@@ -95,7 +95,8 @@ impl Variables {
         if line.starts_with('#') {
             return Ok(None);
         }
-        let (name, value) = line.split_once(['=', ':']).map_or((line, None), |(name, value)| (name, Some(value)));
+        let (name, value) =
+            line.split_once(['=', ':']).map_or((line, None), |(name, value)| (name, Some(value)));
         let name = name.strip_prefix("export ").unwrap_or(name).trim();
         ensure!(!name.is_empty() && !name.contains(char::is_whitespace), "write it as NAME=VALUE");
         let Some(value) = value else { return Ok(self.get(name).map(|value| (name, value.into()))) };
@@ -111,7 +112,8 @@ impl Variables {
 }
 
 fn split_name(text: &str) -> (&str, &str) {
-    let end = text.find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').unwrap_or(text.len());
+    let end =
+        text.find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').unwrap_or(text.len());
     text.split_at(if text.starts_with(|first: char| first.is_ascii_digit()) { 0 } else { end })
 }
 

@@ -140,10 +140,18 @@ fn environment_overrides_the_files_in_their_order() {
         ("one", "# note\nA=1\nB=1 # note\nC=1\nexport D='$A\n#'\nE=\"$A\\t\\$A\"\r\nFROM_SHELL"),
         ("two", "B=2$A\nC=2"),
     ];
-    let keys = "env_file: [one, {path: two}, {path: three, required: false}], environment: {C: 3, F: true, UNSET: }";
+    let keys =
+        "env_file: [one, {path: two}, {path: three, required: false}], environment: {C: 3, F: true, UNSET: }";
     let environment = container(&try_load(&one(keys), &files).unwrap()).environment;
-    let expected =
-        [("A", "1"), ("B", "21"), ("C", "3"), ("D", "$A\n#"), ("E", "1\t$A"), ("F", "true"), ("FROM_SHELL", "shell")];
+    let expected = [
+        ("A", "1"),
+        ("B", "21"),
+        ("C", "3"),
+        ("D", "$A\n#"),
+        ("E", "1\t$A"),
+        ("F", "true"),
+        ("FROM_SHELL", "shell"),
+    ];
     assert_eq!(environment, expected.map(|(name, value)| (name.into(), value.into())).into());
 }
 
@@ -161,7 +169,9 @@ fn command_replaces_only_the_arguments_of_the_image() {
 #[test]
 fn a_service_without_restart_is_a_job() {
     let mode = |keys| workload(&project(&one(keys)), "a").mode;
-    let job = |parallelism, restart, failures_max| Mode::Job(Job { parallelism, restart, failures_max, ..Job::default() });
+    let job = |parallelism, restart, failures_max| {
+        Mode::Job(Job { parallelism, restart, failures_max, ..Job::default() })
+    };
     assert_eq!(mode("deploy: {replicas: 2}"), job(2, Restart::Never, 0));
     assert_eq!(mode("restart: 'on-failure:3'"), job(1, Restart::OnFailure, 3));
     assert_eq!(mode("restart: unless-stopped"), Mode::Replicated);
@@ -207,11 +217,16 @@ fn each_name_is_a_service_and_the_first_has_the_ports() {
         ports: ['8080:80', 90, '[::1]:70-71:60-61/udp', {target: 50, published: '${UNSET:-51}', mode: host}]",
     ));
     let ports = |name| {
-        let Content::Service { ports, options, .. } = object(&project, Kind::Service, name) else { unreachable!() };
+        let Content::Service { ports, options, .. } = object(&project, Kind::Service, name) else {
+            unreachable!()
+        };
         assert!(options.includes_unready && !options.has_cluster_address);
         ports.iter().map(|(Port { number, is_udp }, target)| (*number, *target, *is_udp)).collect::<Vec<_>>()
     };
-    assert_eq!(ports("a"), [(8080, 80, false), (90, 90, false), (70, 60, true), (71, 61, true), (51, 50, false)]);
+    assert_eq!(
+        ports("a"),
+        [(8080, 80, false), (90, 90, false), (70, 60, true), (71, 61, true), (51, 50, false)]
+    );
     assert!(ports("b").is_empty() && ports("c").is_empty());
     assert!(project.notes.iter().any(|note| note.contains("address before a port")));
     assert!(problems("services: {a_b: {image: box}, a-b: {image: box}}").contains("also has the name a-b"));
@@ -227,8 +242,10 @@ fn a_file_drops_only_the_old_names_of_its_own_services() {
 
 #[test]
 fn volumes_become_claims_and_read_only_mounts_become_files() {
-    let keys = "volumes: ['data:/data', 'old:/old:ro,nocopy', './site:/site:ro'], secrets: [key], tmpfs: /run/a";
-    let yaml = one(keys) + "\nvolumes: {data: , old: {external: true}}\nsecrets: {key: {environment: FROM_SHELL}}";
+    let keys =
+        "volumes: ['data:/data', 'old:/old:ro,nocopy', './site:/site:ro'], secrets: [key], tmpfs: /run/a";
+    let yaml =
+        one(keys) + "\nvolumes: {data: , old: {external: true}}\nsecrets: {key: {environment: FROM_SHELL}}";
     let project = try_load(&yaml, &[("site/index", "hi")]).unwrap();
     let Container { volumes, files, directories, .. } = container(&project);
     assert_eq!(volumes["/data"].claim.as_deref(), Some("data--my-shop"));

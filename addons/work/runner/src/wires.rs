@@ -77,7 +77,9 @@ async fn is_active(bus: &Bus, unit: &str) -> Result<bool> {
 async fn last_line(unit: &str) -> Result<String> {
     Command::new("journalctl").arg("--sync").status().await?;
     let options = ["--quiet", "--boot", "--lines=1", "--output=cat", "_UID=0", "--identifier", unit];
-    Ok(String::from_utf8_lossy(&Command::new("journalctl").args(options).output().await?.stdout).trim().into())
+    Ok(String::from_utf8_lossy(&Command::new("journalctl").args(options).output().await?.stdout)
+        .trim()
+        .into())
 }
 
 fn unit(name: &Name, number: usize) -> String {

@@ -24,8 +24,10 @@ pub fn parse(annotation: &str) -> Result<Vec<Wire<'_>>> {
     for url in annotation.split(',').map(str::trim).filter(|url| !url.is_empty()) {
         ensure!(wires.len() < WIRES_MAX, "a pod may have {WIRES_MAX} wires");
         ensure!(url.len() <= WIRE_BYTES_MAX, "a wire in {ANNOTATION} may have {WIRE_BYTES_MAX} bytes");
-        let wire = parse_url(url, wires.len() + 1).with_context(|| format!("cannot use {url:?} in {ANNOTATION}"))?;
-        let is_taken = ["lo", "mesh0"].contains(&&*wire.interface) || wires.iter().any(|other| other.interface == wire.interface);
+        let wire =
+            parse_url(url, wires.len() + 1).with_context(|| format!("cannot use {url:?} in {ANNOTATION}"))?;
+        let is_taken = ["lo", "mesh0"].contains(&&*wire.interface)
+            || wires.iter().any(|other| other.interface == wire.interface);
         ensure!(!is_taken, "the pod already has an interface {}: choose another name", wire.interface);
         wires.push(wire);
     }
@@ -33,11 +35,16 @@ pub fn parse(annotation: &str) -> Result<Vec<Wire<'_>>> {
 }
 
 fn parse_url(url: &str, number: usize) -> Result<Wire<'_>> {
-    let rest = url.strip_prefix("kernel://").context("write it as kernel://SERVICE/INTERFACE; there is no other mechanism")?;
+    let rest = url
+        .strip_prefix("kernel://")
+        .context("write it as kernel://SERVICE/INTERFACE; there is no other mechanism")?;
     let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (service, interface) = path.split_once('/').unwrap_or((path, ""));
     // The grants of the workload's author count only in this network.
-    ensure!(!service.contains('@'), "a pod can only use the services of its own network: remove the `@` part");
+    ensure!(
+        !service.contains('@'),
+        "a pod can only use the services of its own network: remove the `@` part"
+    );
     // That service would give the pod a guest with any name, and so its rights in the access policy.
     ensure!(service != "mesh", "every pod is on the mesh already: remove this wire");
     ensure!(is_word(service), "the name of a service has letters, digits, '.', '_' and '-'");
@@ -46,8 +53,13 @@ fn parse_url(url: &str, number: usize) -> Result<Wire<'_>> {
         "the name of an interface has up to {INTERFACE_BYTES_MAX} letters, digits, '.', '_' and '-'"
     );
     let labels: Vec<_> = query.split_terminator('&').collect();
-    let is_label = |label: &&str| label.split_once('=').is_some_and(|(key, value)| key.split('/').all(is_word) && is_word(value));
-    ensure!(labels.iter().all(is_label), "write each label as KEY=VALUE, with letters, digits, '.', '_' and '-'");
+    let is_label = |label: &&str| {
+        label.split_once('=').is_some_and(|(key, value)| key.split('/').all(is_word) && is_word(value))
+    };
+    ensure!(
+        labels.iter().all(is_label),
+        "write each label as KEY=VALUE, with letters, digits, '.', '_' and '-'"
+    );
     let interface = if interface.is_empty() { format!("nsm-{number}") } else { interface.into() };
     Ok(Wire { service, interface, labels })
 }
