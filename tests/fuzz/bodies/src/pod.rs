@@ -3,7 +3,7 @@
 use std::path::{Component, Path};
 
 use work_model::{Container, Handler, Pod};
-use work_runtime::check;
+use work_runtime::{check, wire};
 
 /// A pod with every field that root interprets.
 const POD: &str = r#"{"hostname":"web","stop_grace_s":30,"containers":[{"name":"a","image":"nas:1/a@sha256:0",
@@ -16,7 +16,7 @@ const PROGRAM: &str = r#"{"containers":[{"name":"a","files":{"/srv/a/b":"","/usr
 
 /// An accepted pod cannot make root leave a directory, or add a line to a unit or a request.
 pub(crate) fn pod(bytes: &[u8]) -> bool {
-    let Ok(pod) = serde_json::from_slice::<Pod>(bytes) else { return false };
+    let Ok(pod) = serde_json::from_slice::<Pod>(bytes) else { return wires(bytes) };
     if check::pod(&pod).is_err() {
         return false;
     }
@@ -36,11 +36,25 @@ pub(crate) fn pod(bytes: &[u8]) -> bool {
     true
 }
 
+/// No part of an accepted annotation can be an option of root's command, or something that systemd expands.
+fn wires(bytes: &[u8]) -> bool {
+    let Some(wires) = str::from_utf8(bytes).ok().and_then(|text| wire::parse(text).ok()) else {
+        return false;
+    };
+    for wire in &wires {
+        for word in wire.labels.iter().chain([&wire.service, &wire.interface.as_str()]) {
+            assert!(!word.starts_with('-') && !word.contains(['$', '%', '@', ' ', '\0', '\n']));
+        }
+    }
+    !wires.is_empty()
+}
+
 pub(crate) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     vec![
         ("pod", "image", POD.into()),
         ("pod", "program", PROGRAM.replace('`', "c").into()),
         ("pod", "refused-file-in-volume", PROGRAM.replace('`', "a").into()),
+        ("pod", "wires", "kernel://db/if-1?app=a&b/c=d, kernel://lan".into()),
         ("pod", "refused-parent", POD.replace(".-", "..").into()),
     ]
 }
