@@ -129,6 +129,12 @@ impl Router {
         Self::new(&self.lan, &plan.into(), &self.routers)
     }
 
+    /// The name of the router's network namespace.
+    #[must_use]
+    pub fn namespace_name(&self) -> &str {
+        self.namespace.name()
+    }
+
     /// The current WAN address.
     ///
     /// # Panics

@@ -154,7 +154,7 @@ fn a_pod_works_and_is_confined(ada: &Booted, image: Option<&str>) {
         ("hunter2 $HOME %h\nkeykey".into(), 3)
     );
     assert!(sh("/etc/app/key").0.contains("key: not found"), "an imported file must be runnable as a script");
-    assert_eq!(sh("cat /etc/resolv.conf").0, "nameserver 10.9.0.53\nsearch home.internal\n");
+    assert!(sh("cat /etc/resolv.conf").0.starts_with("nameserver 10.9.0.53\nsearch default.svc."));
     assert!(!ada.shell("systemctl show 'hopmesh*' 'libpod*'").contains("hunter2"));
     assert_ne!(ada.shell(&format!("stat -c %u /proc/{pid}")), "0\n");
     assert_eq!(ada.shell(&format!("cat /proc/{pid}/oom_score_adj")), "1000\n");
@@ -261,7 +261,8 @@ fn ports_are_redirected(ada: &Booted) {
     let _unread = connect(ada, "web-0", "10.9.0.2");
     let get = || finish(exec(ada, "curl --silent 10.9.0.2/key '[::1]/key' --globoff", false)).0;
     act(ada, "web-0", json!({"redirect": [[{"number": 80, "is_udp": false}, 81]]})).unwrap();
-    wait_until("port 80 answers", PATIENCE, || get().find("keykey"));
+    wait_until("port 80 answers", PATIENCE, || get().find("key"));
+    assert_eq!(get(), "key", "the loopback addresses must keep their ports");
     act(ada, "web-0", json!({"redirect": []})).unwrap();
     assert_eq!(get(), "");
     act(ada, "web-0", json!("stop")).unwrap();

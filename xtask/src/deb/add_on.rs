@@ -70,7 +70,7 @@ pub(super) const ADD_ONS: &[Package] = &[
             ("prerm", include_str!("../../../packaging/deb/add-on/work.prerm")),
             ("postrm", include_str!("../../../packaging/deb/add-on/work.postrm")),
         ],
-        docs: &["README.md", "postgres.toml"],
+        docs: &["README.md", "compose.md", "postgres.toml", "services.md"],
         description: &[
             "workloads without a control plane in a Hopmesh network",
             "Runs programs on the machines that have room, and elsewhere when one fails.",

@@ -1,0 +1,91 @@
+//! A pod with the annotation of Network Service Mesh gets its wire, if its author may open that wire.
+
+use std::time::Duration;
+
+use netns_tests::{Booted, Lab, Work, wait_for, wait_until};
+use serde_json::json;
+
+/// Time for one step on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// The host may open every wire. The deployer's grants follow.
+const POLICY: &str = "default = 'deny'
+[[allow]]
+from = 'node:*'
+to = ['everyone', 'deploy:*']
+[[allow]]
+from = 'node:host'
+to = ['host:*', 'wire:*', 'offer:*']
+[[allow]]
+from = 'node:deployer'
+to = ";
+
+#[test]
+fn a_pod_gets_the_wires_that_its_author_may_open() {
+    let lab = Lab::new();
+    let machines = ["host", "deployer"].map(|name| lab.machine(name));
+    let booted = Work::boot(machines.each_ref(), &["hopmesh", "hopmesh-work", "hopmesh-nsm"]);
+    Work::join(&booted, None);
+    let [host, deployer] = &booted;
+    grant(host, deployer, "db");
+    Work::offer(host, "--memory 1G --cpus 2");
+    host.shell("systemctl start hopmesh-nsm@home");
+
+    assert!(create(deployer, "kernel://vault/nsm-1").contains("wire:vault"));
+    assert!(create(deployer, "kernel://db/nsm-1?app=hop").contains("offer:db"));
+    assert!(create(deployer, "kernel://mesh/nsm-1").contains("on the mesh already"));
+    create(deployer, "kernel://db/nsm-1");
+    await_output(deployer, "hopmesh work list --json", "it has no wire to db");
+    host.shell(
+        "ip netns add db; hopmesh wire offer db --addresses 10.9.0.0/24 --netns db
+        systemd-run --quiet --property NetworkNamespacePath=/run/netns/db python3 -m http.server 80",
+    );
+    // The process looks only once, so the wire must exist when it starts.
+    await_output(deployer, "hopmesh work logs client", "nsm-1:");
+    let fetch = "hopmesh work exec client -- /usr/bin/curl --silent --max-time 5 10.9.0.1";
+    await_output(deployer, fetch, "Directory listing");
+
+    let wires = || host.shell("systemctl show --property MainPID 'hopmesh_wire-*'");
+    let before = wires();
+    host.shell("systemctl restart hopmesh-work-runner hopmesh-work@home");
+    await_output(host, fetch, "Directory listing");
+    assert_eq!(wires(), before, "a restart of the agent and the runner must keep the wire");
+
+    grant(host, deployer, "other");
+    await_output(host, "hopmesh work list --json", "its author lacks wire:db");
+    assert!(!host.shell("hopmesh work exec client -- /bin/cat /proc/net/dev").contains("nsm-1"));
+    grant(host, deployer, "db");
+    await_output(host, fetch, "Directory listing");
+    deployer.shell("hopmesh work stop client");
+    wait_until("the wire ends with its pod", PATIENCE, || wires().trim().is_empty().then_some(()));
+}
+
+fn grant(admin: &Booted, deployer: &Booted, service: &str) {
+    admin.shell(&format!("echo \"{POLICY}'wire:{service}'\" | hopmesh policy set -"));
+    await_output(
+        deployer,
+        &format!("hopmesh can deployer wire:{service} && ! hopmesh can deployer wire:vault && echo arrived"),
+        "arrived",
+    );
+}
+
+/// Returns the answer of the API.
+fn create(machine: &Booted, annotation: &str) -> String {
+    let container = json!({"name": "main", "image": "/bin/sh", "command": ["sh", "-c", "cat /proc/net/dev; exec sleep 1d"]});
+    let metadata = json!({"name": "client", "annotations": {"networkservicemesh.io": annotation}});
+    let spec = json!({"containers": [container], "terminationGracePeriodSeconds": 1});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
+    machine.shell(&format!(
+        "curl --silent --json '{pod}' $(hopmesh work kubeconfig | grep -o 'http://[^\" }}]*')/api/v1/namespaces/default/pods"
+    ))
+}
+
+fn await_output(machine: &Booted, line: &str, text: &str) {
+    let output = || machine.run(&["sh", "-c", line]).stdout;
+    let found = wait_for(PATIENCE, || output().find(text));
+    assert!(
+        found.is_some(),
+        "`{line}` must print {text}:\n{}\n{}",
+        output(),
+        machine.shell("hopmesh work list")
+    );
+}
