@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Duration, Instant, timeout, timeout_at};
 use work_consensus::owner;
 use work_model::{Attach, Cluster, Content, Error, Key, Manifest, Replica, State, Stream};
-use work_placement::Head;
+use work_placement::{Head, Rollout};
 
 use crate::access::{DEPLOY, HOST, scope};
 use crate::agent::Agent;
@@ -163,7 +163,14 @@ impl Agent {
                     self.survey.borrow().checks.get(&workload).and_then(|check| check.problem.clone());
                 reply = problem.unwrap_or_default();
             }
-            Call::Restart(workload, ordinal) => find(&workload, ordinal)?.give(pod::Order::Stop),
+            Call::Restart(workload, ordinal) => {
+                find(&workload, ordinal)?.give(pod::Order::Stop);
+                // Deleting a pod is the way to push a StatefulSet past a stuck update.
+                let rollout = self.network.borrow().view.workloads.get(&workload).map(|spec| spec.rollout);
+                if rollout == Some(Rollout::Descending) {
+                    self.fallbacks.borrow_mut().forget(&workload);
+                }
+            }
             Call::Volumes => reply = serde_json::json!(self.local_volumes(caller).await?).to_string(),
             Call::DeleteVolume(label) => self.delete_local_volume(caller, &label).await?,
             Call::Attach(workload, ordinal, request) => {

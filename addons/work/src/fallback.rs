@@ -37,6 +37,11 @@ impl Fallbacks {
         self.programs.get(workload).filter(|program| program.head.uid == uid).cloned()
     }
 
+    pub(crate) fn forget(&mut self, workload: &str) {
+        self.programs.remove(workload);
+        let _may_not_exist = fs::remove_file(self.directory.join(workload));
+    }
+
     /// Forgets the revisions that no slot has, and saves the current ones that are ready.
     pub(crate) fn update(&mut self, slots: &[Slot], current: &BTreeMap<String, Rc<Program>>) {
         let runs = |slot: &Slot, program: &Program| {

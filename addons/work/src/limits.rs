@@ -72,6 +72,8 @@ pub(crate) const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) const SUBSCRIBED_AFTER: Duration = Duration::from_secs(1);
 /// Time for which replicas may stop gracefully after the machine's owner has withdrawn the offer.
 pub(crate) const WITHDRAWAL_GRACE: Duration = Duration::from_secs(10);
+/// A scheduled run that is further ahead than this comes from a wrong clock. Otherwise it has happened early.
+pub(crate) const CLOCK_SKEW_MAX_S: u64 = 600;
 /// Interval for deleting a job whose time to live has passed.
 pub(crate) const EXPIRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval for checking the wires of a pod. Their manager keeps a wire for 30 s after its process has died.

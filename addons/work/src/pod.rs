@@ -62,7 +62,8 @@ pub(crate) struct Context {
     head: Head,
     is_exclusive: bool,
     /// The topic filter and the command.
-    job: Option<(String, Vec<String>)>,
+    #[serde(rename = "job")]
+    messages: Option<(String, Vec<String>)>,
     started_unix: u64,
 }
 
@@ -114,7 +115,7 @@ pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>, starte
         digests: Digests::default(),
         head: program.head.clone(),
         is_exclusive: workload.is_exclusive,
-        job: template.topic.clone().map(|topic| (topic, [&main.command[..], &main.arguments].concat())),
+        messages: template.topic.clone().map(|topic| (topic, [&main.command[..], &main.arguments].concat())),
         started_unix,
     };
     let driver = Driver::new(agent, context);

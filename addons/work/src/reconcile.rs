@@ -131,6 +131,7 @@ impl Reconciler {
                 && program.workload.job().is_none()
                 && digests.contradicts(&images::resolved(network.all_claims(), slot, program))
             {
+                // Any other revision makes the rollout replace it.
                 slot.revision = !slot.revision;
             }
         }

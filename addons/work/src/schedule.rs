@@ -13,7 +13,7 @@ use work_placement::Runs;
 
 use crate::access::DEPLOY;
 use crate::agent::Agent;
-use crate::limits::EXPIRY_INTERVAL;
+use crate::limits::{CLOCK_SKEW_MAX_S, EXPIRY_INTERVAL};
 use crate::program::Program;
 use crate::records::Claim;
 
@@ -47,6 +47,7 @@ pub(crate) fn mode(program: &Program, claims: &[&Claim], now_unix: u64) -> work_
                 |claim: &&&Claim| claim.finished_unix.is_some_and(|end| has_passed(end, job.ttl_s));
             let runs = Runs {
                 due: due(schedule, program.head.created_unix, now_unix),
+                horizon: ((now_unix + CLOCK_SKEW_MAX_S) / 60).try_into().unwrap_or(u32::MAX),
                 concurrency: match schedule.concurrency {
                     Concurrency::Allow => work_placement::Concurrency::Allow,
                     Concurrency::Forbid => work_placement::Concurrency::Forbid,

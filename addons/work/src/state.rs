@@ -89,7 +89,7 @@ fn pending(view: &View, name: &str, spec: &Spec, placed: &[&Replica]) -> Vec<Rep
         }
         Mode::Scheduled(_, runs) => {
             let mut slots = view.machines.values().flat_map(|machine| &machine.slots);
-            let is_new = |due: &u32| !slots.any(|slot| slot.uid == spec.uid && slot.ordinal >= *due);
+            let is_new = |due: &u32| !slots.any(|slot| slot.uid == spec.uid && runs.is_since(*due, slot));
             runs.due.filter(is_new).filter(|_| takers() == 0).into_iter().collect()
         }
     };

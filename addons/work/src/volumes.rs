@@ -3,7 +3,7 @@
 //! The runner stores a volume under a label: `NAME-ORDINAL` for a slot, or `NAME-cUID` for a claim. So a claim that is
 //! created again starts empty.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -20,7 +20,7 @@ use crate::access::DEPLOY;
 use crate::agent::Agent;
 use crate::calls::{Call, unavailable};
 use crate::commands::{Report, table};
-use crate::limits::{CLAIM_PREFIX_MAX, RETRY};
+use crate::limits::{CLAIM_PREFIX_MAX, RETRY_MAX};
 use crate::objects::workload_key;
 
 /// A volume on one machine.
@@ -43,6 +43,18 @@ fn label(claim: &str, uid: u64) -> String {
     format!("{prefix:.CLAIM_PREFIX_MAX$}-c{uid:016x}")
 }
 
+/// Whether a label belongs to a claim with this name and any `uid`.
+fn is_claim_of(text: &str, claim: &str) -> bool {
+    let uid = text.rsplit_once("-c").and_then(|(_, uid)| u64::from_str_radix(uid, 16).ok());
+    uid.is_some_and(|uid| label(claim, uid) == text)
+}
+
+/// The workload whose etcd has the volume with this label.
+fn etcd_owner(label: &str) -> Option<&str> {
+    let (members, _) = label.rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok())?;
+    Some(owner(members)).filter(|workload| *workload != members)
+}
+
 /// Replaces the names of claims with their labels. `uid` looks up a claim.
 pub(crate) fn use_labels(containers: &mut [Container], uid: impl Fn(&str) -> Result<u64>) -> Result<()> {
     for claim in containers.iter_mut().flat_map(|one| one.volumes.values_mut()).flat_map(|one| &mut one.claim)
@@ -59,29 +71,53 @@ impl Agent {
     }
 
     /// Records that the claims of these containers are on this machine, and replaces their names with labels.
-    pub(crate) fn bind_claims(&self, containers: &mut [Container]) -> Result<()> {
+    pub(crate) async fn bind_claims(&self, containers: &mut [Container]) -> Result<()> {
+        let has_claims =
+            containers.iter().flat_map(|one| one.volumes.values()).any(|one| one.claim.is_some());
+        let mut orphans: Vec<String> =
+            if has_claims { self.runner.call(Request::Volumes).await? } else { vec![] };
+        let known = self.claim_labels();
+        orphans.retain(|label| !known.contains_key(label));
         use_labels(containers, |claim| {
             let uid = self.claim_uid(claim);
             let uid = uid.with_context(|| format!("the volume claim {claim} does not exist: create it"))?;
             if !self.settings.borrow().claims.contains_key(&uid) {
+                if let Some(orphan) = orphans.iter().find(|orphan| is_claim_of(orphan, claim)) {
+                    bail!(
+                        "{orphan} has the data of an earlier claim {claim}: save that, and run `hopmesh work volumes --delete {orphan}`"
+                    );
+                }
                 self.change_settings(|settings| settings.claims.extend([(uid, sdk::unix_time().as_secs())]))?;
             }
             Ok(uid)
         })
     }
 
+    /// The name and `uid` of each claim that exists, by label.
+    fn claim_labels(&self) -> BTreeMap<String, (String, u64)> {
+        let store = self.store.borrow();
+        let claims = store.heads.iter().filter(|(key, head)| key.kind == Kind::Claim && !head.is_gone());
+        claims.map(|(key, head)| (label(&key.name, head.uid), (key.name.clone(), head.uid))).collect()
+    }
+
     /// The volumes of this machine that belong to names which `caller` may deploy.
     pub(crate) async fn local_volumes(&self, caller: &str) -> Result<Vec<Volume>, Error> {
-        let measured = match self.runner.call::<Vec<VolumeUse>>(Request::VolumeUse).await {
+        let mut measured = match self.runner.call::<Vec<VolumeUse>>(Request::VolumeUse).await {
             // A machine that only submits needs no runner.
             Err(_) if self.settings.borrow().offer.is_none() => vec![],
             measured => measured.map_err(unavailable)?,
         };
-        let store = self.store.borrow();
-        let claims = store.heads.iter().filter(|(key, head)| key.kind == Kind::Claim && !head.is_gone());
+        let claims = self.claim_labels();
+        // A claim is bound before its directory exists.
+        for (label, _) in
+            claims.iter().filter(|(_, (_, uid))| self.settings.borrow().claims.contains_key(uid))
+        {
+            if measured.iter().all(|volume| volume.name != *label) {
+                measured.push(VolumeUse { name: label.clone(), ..VolumeUse::default() });
+            }
+        }
         let describe = |VolumeUse { name, bytes, is_used }| {
-            let claim = claims.clone().find(|(key, head)| label(&key.name, head.uid) == name);
-            let claim = claim.map(|(key, _)| key.name.clone());
+            let claim = claims.get(&name).map(|(claim, _)| claim.clone());
             let scope =
                 claim.as_deref().unwrap_or_else(|| owner(name.rsplit_once('-').unwrap_or_default().0));
             self.access.allows(caller, DEPLOY, scope).then(|| Volume {
@@ -99,6 +135,10 @@ impl Agent {
         if self.local_volumes(caller).await?.iter().any(|volume| volume.label == label) {
             self.runner.act(label, Action::RemoveVolumes).await.map_err(unavailable)?;
             self.survey.send_modify(|survey| survey.volumes.retain(|other| other != label));
+            if let Some((_, uid)) = self.claim_labels().get(label) {
+                self.change_settings(|settings| settings.claims.retain(|other, _| other != uid))
+                    .map_err(unavailable)?;
+            }
         }
         Ok(())
     }
@@ -179,21 +219,19 @@ pub(crate) async fn sweep(agent: Rc<Agent>) {
         if inputs == swept || (gone.is_empty() && doomed.is_empty()) {
             continue;
         }
-        swept = inputs;
         let claims = gone.iter().filter(|(key, _)| key.kind == Kind::Claim);
         doomed.extend(claims.map(|(key, head)| label(&key.name, head.uid)));
         let Ok(labels) = agent.runner.call::<Vec<String>>(Request::Volumes).await else {
-            sleep(RETRY).await;
+            sleep(RETRY_MAX).await;
             continue;
         };
+        swept = inputs;
         doomed.retain(|label| labels.contains(label));
         for label in labels {
-            let workload = label.rsplit_once('-').unwrap_or_default().0;
-            let key = workload_key(owner(workload));
             let is_used =
-                agent.pods.borrow().values().any(|pod| owner(&pod.context.slot.workload) == key.name);
-            let is_garbage =
-                doomed.contains(&label) || (key.name != workload && gone.contains_key(&key) && !is_used);
+                |name| agent.pods.borrow().values().any(|pod| owner(&pod.context.slot.workload) == name);
+            let is_over = |name| gone.contains_key(&workload_key(name)) && !is_used(name);
+            let is_garbage = doomed.contains(&label) || etcd_owner(&label).is_some_and(is_over);
             if is_garbage && let Err(error) = agent.runner.act(&label, Action::RemoveVolumes).await {
                 tracing::info!("the volume {label} stays for now: {error:#}");
             }
@@ -210,5 +248,23 @@ fn forget_claims(agent: &Agent) {
         && let Err(error) = agent.change_settings(|settings| settings.claims.retain(|uid, _| exists(uid)))
     {
         tracing::warn!("{error:#}; check the disk");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_is_never_mistaken_for_a_member_of_an_etcd() {
+        assert_eq!(etcd_owner("milvus-etcd-2"), Some("milvus"));
+        assert_eq!(etcd_owner("milvus-2"), None);
+        assert_eq!(etcd_owner(&label("milvus-etcd", 2)), None);
+    }
+
+    #[test]
+    fn the_label_of_a_claim_is_recognised_with_any_uid() {
+        assert!(is_claim_of(&label("my.data", 7), "my.data"));
+        assert!(!is_claim_of(&label("my-data-2", 7), "my-data") && !is_claim_of("data-c1", "data"));
     }
 }

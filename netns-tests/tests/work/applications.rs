@@ -29,6 +29,7 @@ fn a_shop_a_stateful_set_and_a_cron_job_run_from_a_registry() {
     prints(a, "kubectl logs ring-0", "ring-1.ring says ring-1");
     prints(a, "kubectl logs ring-1", "ring-0.ring says ring-0");
     prints(a, "hopmesh work list | grep agent", "1/1");
+    prints(a, "systemctl show --property TimeoutStopUSec 'libpod-?????????????*.scope'", "=1s");
     a_bad_tag_stops_nothing_and_a_claim_outlives_its_pod(a);
     a_tag_is_resolved_once_for_each_rollout(a);
     prints(a, "hopmesh work logs report", "PONG");

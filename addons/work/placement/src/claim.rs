@@ -49,14 +49,15 @@ impl Planner {
             {
                 return;
             }
-            self.slots.push(Slot {
+            let new = Slot {
                 workload: name.to_owned(),
                 ordinal,
                 uid: spec.uid,
                 revision: spec.revision,
                 needs: spec.needs,
                 ..Slot::default()
-            });
+            };
+            self.slots.push(self.results.get(&(spec.uid, ordinal)).cloned().unwrap_or(new));
             round.has_lasted(name, Timer::Claimed(ordinal), SETTLE_MS);
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::holder::Held;
 use crate::limits::REPLICAS_MAX;
 use crate::planner::Round;
-use crate::{Mode, Planner, Slot, SlotState, Spec};
+use crate::{Mode, Planner, Slot, SlotState, Spec, View};
 
 /// The rules for the replicas of a job.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -23,6 +23,8 @@ pub struct Job {
 pub struct Runs {
     /// The ordinal of the latest run that may start.
     pub due: Option<u32>,
+    /// Runs after this ordinal come from a wrong clock, and say nothing about other runs.
+    pub horizon: u32,
     /// What happens if an earlier run has not ended.
     pub concurrency: Concurrency,
     /// The number of successful runs that are kept.
@@ -46,6 +48,11 @@ pub enum Concurrency {
 }
 
 impl Runs {
+    /// Whether a slot is this run or a later one.
+    pub fn is_since(&self, ordinal: u32, slot: &Slot) -> bool {
+        (ordinal..=self.horizon).contains(&slot.ordinal)
+    }
+
     pub(crate) fn is_replaced(&self, ordinal: u32) -> bool {
         self.concurrency == Concurrency::Replace && self.due.is_some_and(|due| ordinal < due)
     }
@@ -81,11 +88,42 @@ impl Planner {
     ) -> Option<u32> {
         let due = runs.due?;
         let has_happened =
-            self.all_slots(round, name, spec).any(|slot| slot.ordinal >= due && !slot.state.is_active());
+            self.all_slots(round, name, spec).any(|slot| runs.is_since(due, slot) && !slot.state.is_active());
         let is_running = |held: &Held| held.ordinal < due && held.state.is_active();
         let is_blocked = runs.concurrency == Concurrency::Forbid
             && self.holders(round, name, spec, None).iter().any(is_running);
         (!has_happened && !is_blocked).then_some(due)
+    }
+
+    /// Whether a run without a pod has been overtaken, as after an outage. A run between two attempts has not.
+    pub(crate) fn is_overtaken(&self, round: &Round<'_>, spec: &Spec, slot: &Slot) -> bool {
+        let Mode::Scheduled(_, runs) = &spec.mode else { return false };
+        let is_later = |other: &Slot| {
+            runs.is_since(slot.ordinal.saturating_add(1), other) && other.state > SlotState::Claimed
+        };
+        (slot.failures == 0 || runs.concurrency != Concurrency::Allow)
+            && self.all_slots(round, &slot.workload, spec).any(is_later)
+    }
+
+    /// Notes the results of other machines. If such a machine is revoked, the next holder publishes the result again
+    /// instead of repeating the work.
+    pub(crate) fn remember_results(&mut self, view: &View) {
+        let is_relevant = |slot: &Slot| {
+            let spec = view.workloads.get(&slot.workload).filter(|spec| spec.uid == slot.uid);
+            spec.is_some_and(|spec| match &spec.mode {
+                Mode::Job(_) => {
+                    slot.state.is_finished() && slot.revision == spec.revision && slot.ordinal < spec.replicas
+                }
+                Mode::Scheduled(_, runs) => !slot.state.is_active() && runs.due == Some(slot.ordinal),
+                Mode::Replicated | Mode::Daemon => false,
+            })
+        };
+        self.results.retain(|_, slot| is_relevant(slot));
+        let slots =
+            view.machines.values().flat_map(|machine| &machine.slots).filter(|slot| !slot.state.is_active());
+        self.results.extend(
+            slots.filter(|slot| is_relevant(slot)).map(|slot| ((slot.uid, slot.ordinal), slot.clone())),
+        );
     }
 
     /// Whether an unfinished slot is among those that the job may run at a time.
@@ -128,8 +166,10 @@ impl Planner {
         let mut kept =
             Some(slot.clone()).filter(|slot| slot.revision == spec.revision && slot.state.is_finished());
         if let Mode::Scheduled(_, runs) = &spec.mode {
-            let later =
-                || self.all_slots(round, &slot.workload, spec).filter(|other| other.ordinal > slot.ordinal);
+            let later = || {
+                self.all_slots(round, &slot.workload, spec)
+                    .filter(|other| runs.is_since(slot.ordinal.saturating_add(1), other))
+            };
             let kept_max =
                 if slot.state == SlotState::Succeeded { runs.successes_kept } else { runs.failures_kept };
             let is_history = slot.state.is_finished()

@@ -18,6 +18,8 @@ pub struct Planner {
     pub(crate) seed: u64,
     pub(crate) slots: Vec<Slot>,
     pub(crate) awake_since_ms: u64,
+    /// The finished slots of jobs, by `uid` and ordinal.
+    pub(crate) results: BTreeMap<(u64, u32), Slot>,
     planned_ms: u64,
     silent_since_ms: BTreeMap<NodeId, u64>,
     timers: Timers,
@@ -71,6 +73,7 @@ impl Planner {
             seed,
             slots,
             awake_since_ms: now_ms,
+            results: BTreeMap::new(),
             planned_ms: now_ms,
             silent_since_ms: BTreeMap::new(),
             timers: Timers::new(),
@@ -81,6 +84,7 @@ impl Planner {
     /// and the failures of its [`crate::Report`]. A pod that disappears is started again.
     pub fn plan(&mut self, view: &View, pods: &[Slot], now_ms: u64) -> Plan {
         self.observe(view, now_ms);
+        self.remember_results(view);
         self.adopt(pods);
         let plan = Plan { deadline_ms: now_ms + PLAN_INTERVAL_MS, ..Plan::default() };
         let Some(machine) = view.machines.get(&self.node) else {

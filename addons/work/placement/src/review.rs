@@ -6,7 +6,7 @@ use crate::holder::Candidate;
 use crate::limits::SETTLE_MS;
 use crate::planner::{Round, Timer};
 use crate::why::{mismatch, shortage, why};
-use crate::{Mode, Planner, Presence, Resources, Rollout, Slot, SlotState, Spec};
+use crate::{Mode, Planner, Presence, Resources, Rollout, Slot, SlotState, Spec, View};
 
 /// Why a slot waits. It prints as a sentence about the replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,13 +33,13 @@ impl Planner {
         if slot.uid == spec.uid && spec.job().is_some() && !slot.state.is_active() {
             return self.review_finished(round, spec, slot, pod);
         }
-        if !self.is_wanted(round, spec, &slot) {
+        if !self.is_wanted(round, spec, &slot) || (pod.is_none() && self.is_overtaken(round, spec, &slot)) {
             round.plan.stop.extend(pod.cloned());
             return has_volume(spec, &slot).then_some(Slot { state: SlotState::Parked, ..slot });
         }
-        if slot.state != SlotState::Claimed && self.has_failed(round, spec, &slot) {
+        if self.has_failed(round, spec, &slot) {
             round.plan.stop.extend(pod.cloned());
-            return Some(Slot { state: SlotState::Failed, ..slot });
+            return (slot.state != SlotState::Claimed).then_some(Slot { state: SlotState::Failed, ..slot });
         }
         self.review_wanted(round, spec, slot, pod)
     }
@@ -63,26 +63,22 @@ impl Planner {
         mut slot: Slot,
         pod: Option<&Slot>,
     ) -> Option<Slot> {
-        let view = round.view;
         let reserved = Resources::reserved(self.slots.iter().filter(|other| !other.is_leaving));
         let fits = shortage(spec.needs, round.machine, reserved).is_none();
         let is_due = slot.revision != spec.revision && self.is_due(round, spec, &slot);
-        let lacks_capacity = !fits && (is_due || slot.revision == spec.revision);
-        let is_unable = spec.unable.contains(&self.node) || spec.missing_claim().is_some();
-        let is_stuck = is_unable && !spec.is_checking && (is_due || slot.state != SlotState::Ready);
-        let is_misplaced = mismatch(view, spec, &self.node, round.machine).is_some()
-            || (is_stuck && why(view, &slot.workload).iter().any(|other| other.obstacle.is_none()));
         let has_volume = has_volume(spec, &slot);
-        let is_home = has_volume || view.has_volume(&slot.workload, spec, slot.ordinal);
-        let may_move = (!is_home || spec.is_etcd()) && spec.mode != Mode::Daemon;
-        slot.is_leaving = may_move && (lacks_capacity || is_misplaced);
+        let lacks_capacity = !fits && (is_due || slot.revision == spec.revision);
+        let needs_start = is_due || slot.state != SlotState::Ready;
+        slot.is_leaving = may_move(round.view, spec, &slot)
+            && (lacks_capacity || self.is_misplaced(round, spec, &slot, needs_start));
         let holder = self.holder(round, spec, &slot.workload, slot.ordinal, Some(&slot));
         let rival = holder.filter(|holder| holder.node != self.node);
         // A rival may need the vote of this founder or member in order to join.
         let may_vote = spec.is_founder(&self.node, slot.ordinal) || (spec.is_etcd() && has_volume);
-        let may_fall_back = spec.may_fall_back(&slot);
+        let may_fall_back = spec.may_fall_back(&slot) && !self.would_mix(round, spec, &slot);
         let has_nothing_to_lose = slot.state == SlotState::Waiting && !may_fall_back;
-        let is_replaced = is_due && fits && !is_unable && (!spec.lacks_images || has_nothing_to_lose);
+        let is_replaced =
+            is_due && fits && !self.is_unable(spec) && (!spec.lacks_images || has_nothing_to_lose);
         match (pod, rival) {
             (Some(pod), Some(rival)) => {
                 if yields(spec, &slot, &rival)
@@ -104,6 +100,23 @@ impl Planner {
             (None, _) => self.start(round, spec, &mut slot),
         }
         Some(slot)
+    }
+
+    fn is_unable(&self, spec: &Spec) -> bool {
+        spec.unable.contains(&self.node) || spec.missing_claim().is_some()
+    }
+
+    /// Whether the machine may not have the slot, or cannot start it while another one can.
+    fn is_misplaced(&self, round: &Round<'_>, spec: &Spec, slot: &Slot, needs_start: bool) -> bool {
+        let is_stuck = needs_start && self.is_unable(spec) && !spec.is_checking;
+        mismatch(round.view, spec, &self.node, round.machine).is_some()
+            || (is_stuck && why(round.view, &slot.workload).iter().any(|other| other.obstacle.is_none()))
+    }
+
+    /// Whether an outdated replica would run beside a new one although the rollout forbids that.
+    fn would_mix(&self, round: &Round<'_>, spec: &Spec, slot: &Slot) -> bool {
+        let is_new = |other: &Slot| other.revision == spec.revision && other.state > SlotState::Waiting;
+        spec.rollout == Rollout::Recreate && self.all_slots(round, &slot.workload, spec).any(is_new)
     }
 
     fn start(&self, round: &mut Round<'_>, spec: &Spec, slot: &mut Slot) {
@@ -142,12 +155,26 @@ impl Planner {
                 return Some(Hold::Predecessor(ordinal));
             }
         }
+        let view = round.view;
         let is_unmet = |(other, state): &&(String, SlotState)| {
-            let holders = round.view.workloads.get(other).map(|spec| self.holders(round, other, spec, None));
-            !holders.iter().flatten().any(|held| held.state >= *state && held.state != SlotState::Failed)
+            let suffices = |reached: SlotState| reached >= *state && reached != SlotState::Failed;
+            match view.workloads.get(other) {
+                Some(spec) => !self.holders(round, other, spec, None).iter().any(|held| suffices(held.state)),
+                // A machine that may not host the other workload sees only its slots.
+                None => {
+                    let mut slots = view.machines.values().flat_map(|machine| &machine.slots);
+                    view.gone.contains(other)
+                        || !slots.any(|slot| slot.workload == *other && suffices(slot.state))
+                }
+            }
         };
         spec.dependencies.iter().find(is_unmet).map(|(other, state)| Hold::Dependency(other.clone(), *state))
     }
+}
+
+fn may_move(view: &View, spec: &Spec, slot: &Slot) -> bool {
+    let is_home = has_volume(spec, slot) || view.has_volume(&slot.workload, spec, slot.ordinal);
+    (!is_home || spec.is_etcd()) && spec.mode != Mode::Daemon
 }
 
 fn has_volume(spec: &Spec, slot: &Slot) -> bool {

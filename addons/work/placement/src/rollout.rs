@@ -65,10 +65,11 @@ impl Planner {
         let available = available(round, &slot.workload, spec, &holders);
         let is_short =
             available.iter().filter(|ordinal| **ordinal < spec.replicas).count() < spec.replicas as usize;
-        holders.iter().any(|held| held.awaits_rollout(spec)) || (slot.state == SlotState::Ready && is_short)
+        holders.iter().any(|held| held.awaits_rollout(spec))
+            || (is_short && (slot.state == SlotState::Ready || spec.is_proven(slot)))
     }
 
-    /// Whether the rollout has reached this outdated slot.
+    /// Whether the rollout has reached this outdated slot. If only room is missing, the plan gets that reason.
     pub(crate) fn is_due(&self, round: &mut Round<'_>, spec: &Spec, slot: &Slot) -> bool {
         if matches!(spec.mode, Mode::Scheduled(..)) {
             return false;
@@ -79,7 +80,9 @@ impl Planner {
         let available = available(round, &slot.workload, spec, &holders);
         let follows = |mut earlier: Range<u32>| {
             let is_done = |held: &Held| held.is_current && available.contains(&held.ordinal);
-            slot.state != SlotState::Ready
+            let is_stuck = holders.iter().any(|held| held.is_current && !held.serves());
+            // A replica that is down makes way at once, unless it may recover and the new revision is down too.
+            (slot.state != SlotState::Ready && !(is_stuck && spec.is_proven(slot)))
                 || earlier.all(|ordinal| holders.iter().any(|held| held.ordinal == ordinal && is_done(held)))
         };
         let lacks_surge = || {
@@ -129,7 +132,7 @@ fn is_within_budget(spec: &Spec, slot: &Slot, holders: &[Held], available: &[u32
     // An outdated replica may only be restarting, so it does not make way for a revision that has never been ready.
     let ahead = count(holders, |held| is_outdated(held) && !held.serves() && held.ordinal > slot.ordinal);
     count(holders, |held| is_outdated(held) || is_available(held)) > required + ahead
-        || (slot.ordinal >= spec.replicas && spec.mode == Mode::Replicated)
+        || (slot.ordinal >= spec.replicas && spec.mode == Mode::Replicated && !spec.is_proven(slot))
 }
 
 fn count(holders: &[Held], counts: impl Fn(&Held) -> bool) -> u32 {

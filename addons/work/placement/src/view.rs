@@ -1,5 +1,6 @@
 //! The records that one machine sees.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -58,7 +59,7 @@ pub struct Spec {
     pub rollout: Rollout,
     /// Time for which a new replica must be ready before the rollout continues.
     pub min_ready_ms: u64,
-    /// An earlier revision that has been ready on this machine, and that it can start again.
+    /// A revision that has been ready on this machine, and that it can start again.
     pub fallback: Option<u64>,
     /// Whether this machine still lacks the images of this revision.
     pub lacks_images: bool,
@@ -210,17 +211,33 @@ impl View {
             && self.machines.iter().any(serves)
     }
 
-    /// The machine of a volume claim: the first that has used it, or else one that is about to.
+    /// The machine of a volume claim: the one that has its data, or else one that is about to use it. After a partition,
+    /// several may have data. Then the one that uses it counts.
     pub(crate) fn home(&self, claim: u64) -> Option<(&NodeId, &Machine)> {
-        let needs_claim = |slot: &Slot| {
+        let candidates = self.machines.iter().filter(|(_, machine)| {
+            machine.claims.contains_key(&claim) || (machine.is_alive && self.usage(claim, machine).is_some())
+        });
+        candidates.max_by_key(|(node, machine)| {
+            let first_use = machine.claims.get(&claim).map(Reverse);
+            let usage = self.usage(claim, machine).filter(|state| *state > SlotState::Claimed);
+            (first_use.is_some(), usage.map(|state| (machine.is_alive, state)), first_use, hash(claim, node))
+        })
+    }
+
+    /// Whether several machines have data of a volume claim, and none uses it. Only a person knows which is right.
+    pub(crate) fn is_contested(&self, claim: u64) -> bool {
+        let mut owners = self.machines.values().filter(|machine| machine.claims.contains_key(&claim));
+        owners.clone().count() > 1
+            && owners.all(|machine| self.usage(claim, machine) <= Some(SlotState::Claimed))
+    }
+
+    /// The furthest state of the slots that use a volume claim on a machine.
+    fn usage(&self, claim: u64, machine: &Machine) -> Option<SlotState> {
+        let needs_claim = |slot: &&Slot| {
             let spec = self.workloads.get(&slot.workload).filter(|_| slot.state.is_active());
             spec.is_some_and(|spec| spec.claims.values().any(|uid| *uid == Some(claim)))
         };
-        let first_use = |machine: &Machine| machine.claims.get(&claim).copied();
-        let candidates = self.machines.iter().filter(|(_, machine)| {
-            first_use(machine).is_some() || (machine.is_alive && machine.slots.iter().any(needs_claim))
-        });
-        candidates.min_by_key(|(node, machine)| (first_use(machine).unwrap_or(u64::MAX), hash(claim, node)))
+        machine.slots.iter().filter(needs_claim).map(|slot| slot.state).max()
     }
 
     pub(crate) fn has_volume(&self, name: &str, spec: &Spec, ordinal: u32) -> bool {
@@ -242,11 +259,16 @@ impl Spec {
         self.claims.iter().find(|(_, uid)| uid.is_none()).map(|(name, _)| name.as_str())
     }
 
+    /// Whether the revision of a slot has been ready on this machine.
+    pub(crate) fn is_proven(&self, slot: &Slot) -> bool {
+        self.fallback == Some(slot.revision)
+    }
+
     /// Whether a slot without processes may return to its earlier revision until the rollout reaches it.
     pub(crate) fn may_fall_back(&self, slot: &Slot) -> bool {
         slot.state == SlotState::Waiting
             && slot.revision != self.revision
-            && self.fallback == Some(slot.revision)
+            && self.is_proven(slot)
             && self.rollout != Rollout::OnDelete
     }
 

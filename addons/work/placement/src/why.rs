@@ -54,6 +54,8 @@ pub enum Obstacle {
     NoClaim(String),
     /// The volume claim with the first name is on the machine with the second.
     Claim(String, String),
+    /// Several machines have data of the volume claim with this name.
+    Contested(String),
     /// The machine already has [`CLAIMS_MAX`] volume claims.
     Claims,
 }
@@ -138,6 +140,9 @@ pub(crate) fn mismatch(view: &View, spec: &Spec, node: &str, machine: &Machine) 
     let label = |key: &str| if key == "node" { Some(&machine.name) } else { offer.labels.get(key) };
     let missing = spec.selector.iter().find(|(key, value)| label(key) != Some(value));
     let elsewhere = |(name, uid): (&String, &Option<u64>)| {
+        if view.is_contested((*uid)?) {
+            return Some(Obstacle::Contested(name.clone()));
+        }
         let (_, home) = view.home((*uid)?).filter(|(home, _)| *home != node)?;
         Some(Obstacle::Claim(name.clone(), home.name.clone()))
     };
@@ -179,6 +184,9 @@ impl fmt::Display for Obstacle {
             Self::Version => write!(f, "has an older agent; upgrade hopmesh-work there"),
             Self::NoClaim(claim) => write!(f, "needs the volume claim {claim}; create it"),
             Self::Claim(claim, machine) => write!(f, "lacks the volume {claim}, which is on {machine}"),
+            Self::Contested(claim) => {
+                write!(f, "needs {claim}, which several machines have: keep one, with `hopmesh work volumes`")
+            }
             Self::Claims => write!(f, "has the maximum of {CLAIMS_MAX} volume claims"),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use rustix::process::{Resource, getrlimit};
@@ -30,6 +31,7 @@ pub(crate) fn specification(task: &Task, image: &Value) -> Result<Value> {
     let rlimit = |kind, value: u64| json!({"type": kind, "soft": value, "hard": value});
     // With any list, podman would ask for more processes than the runner may have.
     let processes = getrlimit(Resource::Nproc).maximum.unwrap_or(u64::MAX);
+    let grace = task.grace().clamp(Duration::from_secs(1), SHUTDOWN_GRACE_MAX);
     Ok(json!({
         "name": task.id(),
         "hostname": task.hostname(),
@@ -63,7 +65,9 @@ pub(crate) fn specification(task: &Task, image: &Value) -> Result<Value> {
             "pids": {"limit": TASKS_MAX},
         },
         "r_limits": [rlimit("fsize", limits.file_bytes), rlimit("nofile", limits.open_files), rlimit("nproc", processes)],
-        "stop_timeout": task.grace().min(SHUTDOWN_GRACE_MAX).as_secs(),
+        "stop_timeout": grace.as_secs(),
+        // At shutdown, systemd stops the container's scope without podman.
+        "annotations": {"org.systemd.property.TimeoutStopUSec": format!("uint64 {}", grace.as_micros())},
         "log_configuration": {"driver": "journald", "options": {"tag": task.tag()}},
     }))
 }

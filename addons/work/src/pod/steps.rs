@@ -80,7 +80,7 @@ impl Steps {
         self.send(Step::Admit, Event::Pulled(digests.clone()));
         pod.context = serde_json::to_string(&Context { digests, ..self.pod.context.clone() })?;
         self.guard().await?.admit(&mut pod, |reason| waiting(format!("waiting for etcd: {reason}"))).await;
-        self.agent.bind_claims(&mut pod.containers)?;
+        self.agent.bind_claims(&mut pod.containers).await?;
         self.send(Step::Admit, Event::Admitted(pod.into()));
         Ok(())
     }
@@ -96,7 +96,7 @@ impl Steps {
 
     async fn run_messages(&self) -> Result<()> {
         let Self { agent, pod, .. } = self;
-        let Some((filter, command)) = &pod.context.job else { return Ok(()) };
+        let Some((filter, command)) = &pod.context.messages else { return Ok(()) };
         let slot = &pod.context.slot;
         agent.require_subscriber(&slot.workload, filter)?;
         let attach = async |request| {
@@ -161,7 +161,7 @@ impl Steps {
         for container in &mut containers {
             self.complete(container, program, &vwire)?;
         }
-        if context.job.is_some() {
+        if context.messages.is_some() {
             containers[0].command = jobs::IDLE.map(Into::into).into();
             containers[0].arguments = vec![];
         }

@@ -8,7 +8,7 @@ use crate::{SEEDS, worlds};
 const RULES: Job = Job { parallelism: 2, failures_max: 2, overdue_below: 0 };
 
 fn scheduled(due: u32, concurrency: Concurrency, successes_kept: u32) -> Spec {
-    let runs = Runs { due: Some(due), concurrency, successes_kept, ..Runs::default() };
+    let runs = Runs { due: Some(due), horizon: due + 10, concurrency, successes_kept, ..Runs::default() };
     Spec { mode: Mode::Scheduled(RULES, runs), ..spec(1) }
 }
 
@@ -93,4 +93,41 @@ fn a_scheduled_run_waits_for_the_previous_one_or_replaces_it() {
         assert!(world.history[0].until_ms < world.history[1].from_ms);
         assert_eq!(ordinals(&world, SlotState::Succeeded), expected);
     }
+}
+
+#[test]
+fn a_job_stays_finished_when_its_machine_is_revoked() {
+    for job in [Spec { mode: Mode::Job(RULES), ..spec(1) }, scheduled(1, Concurrency::Allow, 0)] {
+        for mut world in worlds(3) {
+            world.submit(0, "job", job.clone());
+            world.run(40);
+            let runs = world.history.len();
+            world.revoke(world.history[0].machine);
+            world.always(60, |world| world.history.len() == runs);
+        }
+    }
+}
+
+#[test]
+fn a_run_from_a_wrong_clock_does_not_stop_the_schedule() {
+    let mut world = World::new(2, 0);
+    for due in [500_000, 1, 2] {
+        world.submit(0, "cron", scheduled(due, Concurrency::Forbid, 1));
+        world.run(60);
+    }
+    assert!(world.history.iter().map(|run| run.slot.ordinal).eq([500_000, 1, 2]));
+}
+
+#[test]
+fn a_machine_that_returns_does_not_repeat_an_overtaken_run() {
+    let mut world = World::new(2, 0);
+    world.submit(0, "cron", scheduled(1, Concurrency::Forbid, 1));
+    world.until(20, |world| !world.history.is_empty());
+    let lost = world.history[0].machine;
+    world.set(lost, Condition::Off);
+    world.submit(1 - lost, "cron", scheduled(2, Concurrency::Forbid, 1));
+    world.run(120);
+    world.set(lost, Condition::Up);
+    world.run(60);
+    assert!(world.history.iter().map(|run| run.slot.ordinal).eq([1, 2]));
 }

@@ -190,3 +190,50 @@ fn the_users_of_a_claim_stay_on_its_machine() {
         world.until(30, |world| world.ready("db") == home && world.ready("backup") == home);
     }
 }
+
+#[test]
+fn a_second_copy_of_a_claim_never_replaces_the_one_in_use() {
+    let user = |replicas| Spec { claims: [("data".into(), Some(7))].into(), ..spec(replicas) };
+    for (mut world, hosts) in running(2, user(1)) {
+        world.configure(1 - hosts[0], |machine| machine.claims = [(7, 0)].into());
+        world.always(60, |world| world.ready("web") == hosts);
+        world.submit(0, "web", user(0));
+        world.run(20);
+        world.submit(0, "web", user(1));
+        world.always(60, |world| world.pods().count() == 0);
+        world.configure(1 - hosts[0], |machine| machine.claims.clear());
+        world.until(30, |world| world.ready("web") == hosts);
+    }
+}
+
+#[test]
+fn a_power_failure_does_not_spread_a_broken_revision() {
+    for (mut world, hosts) in running(2, spec(3)) {
+        world.submit(0, "web", version(3, BROKEN, Rollout::Descending));
+        world.run(40);
+        reboot_all(&mut world, 2);
+        world.run(40);
+        assert_eq!(world.ready("web"), hosts[..2]);
+    }
+}
+
+#[test]
+fn the_surge_returns_after_a_reboot_while_it_is_the_only_working_replica() {
+    let rollout = Rollout::Rolling { surge: 1, unavailable: 0 };
+    for (mut world, _) in running(1, spec(1)).take(1) {
+        world.submit(0, "web", version(1, 1, rollout));
+        world.until(30, |world| {
+            world.pods().all(|(_, pod)| pod.revision == 1 || pod.state != SlotState::Ready)
+        });
+        world.submit(0, "web", Spec { fallback: Some(1), ..version(1, BROKEN, rollout) });
+        world.run(30);
+        reboot_all(&mut world, 1);
+        world.until(20, |world| !world.ready("web").is_empty());
+    }
+}
+
+fn reboot_all(world: &mut World, machines: usize) {
+    for condition in [Condition::Off, Condition::Up] {
+        (0..machines).for_each(|machine| world.set(machine, condition));
+    }
+}
