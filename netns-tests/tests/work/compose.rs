@@ -24,6 +24,7 @@ services:
     user: store
     command: httpd -f -p 7001 -h /data
     restart: always
+    deploy: {placement: {constraints: [node.hostname==b]}}
     volumes: [data:/data]
     healthcheck: {test: wget -qO- 127.0.0.1:7001, interval: 1s}
 ";
@@ -38,6 +39,7 @@ const OTHERS: &str = r#"
     <<: *box
     entrypoint: [sh, -c]
     command: ['wget -qO- store:7001/log && exec httpd -f -p 80 -h /site']
+    deploy: {placement: {constraints: [node.hostname==a]}}
     ports: ["${PORT:-8080}:80"]
     volumes: [./site:/site:ro]
     depends_on: {migrate: {condition: service_completed_successfully}}
@@ -47,14 +49,17 @@ const FROM_STORE: &str = "curl --silent --max-time 5 my-store--my-shop.home.inte
 #[test]
 fn a_compose_file_starts_updates_and_ends_its_services() {
     let lab = Lab::new();
-    let network = lab.machine("a");
-    let booted = [Work::boot_with_controllers(&network, &["hopmesh", "hopmesh-work"])];
+    let networks = ["a", "b"].map(|name| lab.machine(name));
+    let boot = |network| Work::boot_with_controllers(network, &["hopmesh", "hopmesh-work"]);
+    let booted = networks.each_ref().map(boot);
     Work::join(&booted, None);
-    let [a] = &booted;
-    Work::offer(a, "--memory 2G --cpus 2");
-    a.shell(IMAGE);
+    Work::each(&booted, |machine| {
+        Work::offer(machine, "--memory 2G --cpus 2");
+        machine.shell(IMAGE);
+    });
+    let [a, b] = &booted;
 
-    // `migrate` and `web` do not restart, so they succeed only if their dependencies hold.
+    // `migrate` and `web` do not restart, so they succeed only if their dependencies hold. `migrate` must follow its volume.
     assert!(up(a, &[STORE, OTHERS].concat()).contains("web--my-shop.home.internal:8080"));
     await_output(a, "curl --silent --max-time 5 web--my-shop.home.internal:8080", "front\n");
     await_output(a, &format!("{FROM_STORE}/copy"), "seeded\n");
@@ -67,11 +72,11 @@ fn a_compose_file_starts_updates_and_ends_its_services() {
     await_output(a, &format!("{FROM_STORE}/log"), "hello there\nhello there\n");
     assert!(up(a, STORE).contains("web--my-shop is not in the file, and remains"));
 
-    down(a, "/root/My_Shop/compose.yaml");
+    down(&booted, "/root/My_Shop/compose.yaml");
     up(a, STORE);
     await_output(a, &format!("{FROM_STORE}/copy"), "seeded\n");
-    down(a, "--project-name My_Shop --volumes");
-    await_output(a, "find /var/lib/private/hopmesh-work-runner -name copy", "");
+    down(&booted, "--project-name My_Shop --volumes");
+    await_output(b, "find /var/lib/private/hopmesh-work-runner -name copy", "");
 }
 
 fn up(machine: &Booted, file: &str) -> String {
@@ -79,9 +84,11 @@ fn up(machine: &Booted, file: &str) -> String {
     machine.shell("cd /root/My_Shop && hopmesh work up")
 }
 
-fn down(machine: &Booted, arguments: &str) {
-    machine.shell(&format!("hopmesh work down {arguments}"));
-    await_output(machine, "podman ps --all --quiet", "");
+fn down(machines: &[Booted], arguments: &str) {
+    machines[0].shell(&format!("hopmesh work down {arguments}"));
+    for machine in machines {
+        await_output(machine, "podman ps --all --quiet", "");
+    }
 }
 
 fn await_output(machine: &Booted, line: &str, expected: &str) {

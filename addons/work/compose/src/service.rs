@@ -98,6 +98,7 @@ impl Service {
 
 /// Resolves the references between services.
 pub(crate) fn connect(services: &mut BTreeMap<String, Service>, project: &str, problems: &Problems) {
+    share_constraints(services, problems);
     for name in services.keys().cloned().collect::<Vec<_>>() {
         let place = format!("services.{name}.depends_on");
         if waits_for_itself(services, &name) {
@@ -107,6 +108,33 @@ pub(crate) fn connect(services: &mut BTreeMap<String, Service>, project: &str, p
         let resolve = |need: Need| problems.note(&place, resolve(services, need, project)).flatten();
         let dependencies = needs.into_iter().filter_map(resolve).collect();
         services.entry(name).and_modify(|service| service.workload.dependencies = dependencies);
+    }
+}
+
+/// Services with a common volume run on one machine, which the first of them chooses. So each needs all their constraints.
+fn share_constraints(services: &mut BTreeMap<String, Service>, problems: &Problems) {
+    let mut pending: Vec<_> = services.keys().cloned().collect();
+    while let Some(name) = pending.pop() {
+        let Workload { selector, template, .. } = services[&name].workload.clone();
+        let is_common = |claim: &str| template.claims().any(|own| own == claim);
+        for other in services.values_mut().filter(|other| other.workload.template.claims().any(is_common)) {
+            for (key, value) in &selector {
+                match other.workload.selector.get(key) {
+                    None => {
+                        other.workload.selector.insert(key.clone(), value.clone());
+                        pending.push(other.name.clone());
+                    }
+                    Some(known) if known == value => {}
+                    Some(_) => problems.add(
+                        &format!("services.{name}.volumes"),
+                        format!(
+                            "it shares a volume, and so a machine, with {}: give both the same {key}",
+                            other.name
+                        ),
+                    ),
+                }
+            }
+        }
     }
 }
 

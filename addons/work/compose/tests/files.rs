@@ -261,6 +261,28 @@ fn volumes_become_claims_and_read_only_mounts_become_files() {
 }
 
 #[test]
+fn services_with_a_common_volume_share_their_constraints() {
+    let file = |keys: &str| {
+        format!(
+            "
+volumes: {{x: , y: }}
+services:
+  a: {{image: box, volumes: ['x:/x'], deploy: {{placement: {{constraints: [node.hostname==nas]}}}}}}
+  b: {{image: box, volumes: ['x:/x', 'y:/y']}}
+  c: {{image: box, volumes: ['y:/y'], {keys}}}
+  d: {{image: box}}"
+        )
+    };
+    let project = project(&file(""));
+    assert_eq!(workload(&project, "c").selector["node"], "nas");
+    assert!(workload(&project, "d").selector.is_empty());
+    assert!(
+        problems(&file("deploy: {placement: {constraints: [node.hostname==pi]}}"))
+            .contains("shares a volume")
+    );
+}
+
+#[test]
 fn limits_are_not_reservations() {
     let keys = "cpus: 0.5, deploy: {resources: {limits: {memory: 1.5G}, reservations: {memory: 64mb}}}";
     let container = container(&project(&one(keys)));
