@@ -26,6 +26,9 @@ pub(crate) const REASON_MAX: usize = 80;
 pub(crate) const DIALOGUES_MAX: usize = 64;
 /// Levels of directories whose group is changed. Each holds two descriptors.
 pub(crate) const DEPTH_MAX: usize = 128;
+/// Volumes that an image may declare whatever its size. podman fills them before the disk use is measured, but ordinary
+/// ones are nearly empty.
+pub(crate) const IMAGE_VOLUMES_UNCHECKED: u64 = 4;
 /// Logins that are tried for one pull.
 pub(crate) const LOGINS_MAX: usize = 4;
 /// Repositories whose digests are remembered for one image.

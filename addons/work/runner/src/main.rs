@@ -33,6 +33,7 @@ mod stream;
 mod supervisor;
 mod systemd;
 mod task;
+mod vetting;
 mod volumes;
 mod wires;
 

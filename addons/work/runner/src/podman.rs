@@ -25,7 +25,7 @@ use crate::runtime::{Runtime, State, wait, wait_at_most};
 use crate::specification::specification;
 use crate::stream::{Client, Outbound};
 use crate::task::Task;
-use crate::{images, volumes};
+use crate::{images, offer, vetting, volumes};
 
 /// The host UID of root in a container. It lies above the range of systemd-nspawn (systemd.io/UIDS-GIDS).
 pub(crate) const ROOT: u32 = 0x7000_0000;
@@ -39,15 +39,15 @@ impl Runtime for Podman {
         self.stop(task).await?;
         let image = images::inspect(&fs::read_to_string(task.file(".image"))?).await?;
         ensure!(!image.is_null(), GONE);
+        vetting::image(&image, offer::require_room(&task.name.network)?)?;
         crate::seed::seed(task, &image).await?;
         volumes::prepare(task).await?;
         call("POST", "containers/create", specification(task, &image)?).await?;
-        record_directories(task).await?;
-        let started = call("POST", &format!("containers/{}/start", task.id()), Null).await;
+        let started = start_created(task).await;
         if started.is_err() {
             self.stop(task).await?;
         }
-        started?.context(GONE).map(drop)
+        started
     }
 
     async fn terminate(&self, task: &Task, grace: Duration) -> Result<()> {
@@ -203,10 +203,16 @@ async fn copy_output(mut output: impl AsyncRead + Unpin, terminal: bool, outboun
     Ok(())
 }
 
+async fn start_created(task: &Task) -> Result<()> {
+    let created = call("GET", &format!("containers/{}/json", task.id()), Null).await?.context(GONE)?;
+    vetting::container(&created)?;
+    record_directories(task, &created)?;
+    call("POST", &format!("containers/{}/start", task.id()), Null).await?.context(GONE).map(drop)
+}
+
 /// Records where the container writes outside the pod's volumes: its layer, and the volumes that its image
 /// declares.
-async fn record_directories(task: &Task) -> Result<()> {
-    let reply = call("GET", &format!("containers/{}/json", task.id()), Null).await?.context(GONE)?;
+fn record_directories(task: &Task, reply: &Value) -> Result<()> {
     let volumes = reply["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["Type"] == "volume");
     let paths = volumes.map(|volume| &volume["Source"]).chain([&reply["GraphDriver"]["Data"]["UpperDir"]]);
     Ok(fs::write(task.file(".directories"), paths.filter_map(Value::as_str).collect::<Vec<_>>().join("\n"))?)

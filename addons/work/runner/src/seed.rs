@@ -8,8 +8,11 @@ use anyhow::{Context, Result, ensure};
 use rustix::fs::{CWD, Mode, OFlags, RenameFlags, ResolveFlags, openat2, renameat_with};
 use serde_json::{Value, json};
 use tokio::process::Command;
+use tokio::time::timeout;
 
 use crate::libpod::call;
+use crate::limits::FREE_SPACE_INTERVAL;
+use crate::offer::{self, FreeSpace};
 use crate::podman::remove;
 use crate::specification::specification;
 use crate::task::Task;
@@ -35,8 +38,11 @@ pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
         let root = call("POST", &format!("containers/{}/mount", task.id()), Value::Null).await?;
         let root =
             File::open(root.as_ref().and_then(Value::as_str).context("podman cannot mount the image")?)?;
+        // The offer's measurement stops only running replicas, and each volume can be a copy of the whole image.
+        let room = offer::require_room(&task.name.network)?;
+        let free = FreeSpace::now();
         for (path, _, top) in new {
-            copy(&root, path, &top, &task.id())
+            copy(&root, path, &top, &task.id(), || free.consumed() <= room)
                 .await
                 .with_context(|| format!("cannot copy the image's {path}"))?;
         }
@@ -46,7 +52,7 @@ pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
 }
 
 /// Copies to a place that no pod sees, because another pod of the same claim could put links in the way.
-async fn copy(root: &File, path: &str, top: &Path, container: &str) -> Result<()> {
+async fn copy(root: &File, path: &str, top: &Path, container: &str, fits: impl Fn() -> bool) -> Result<()> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let source = match openat2(
         root,
@@ -67,13 +73,16 @@ async fn copy(root: &File, path: &str, top: &Path, container: &str) -> Result<()
         "--preserve=mode,ownership,timestamps,links",
         ".",
     ]);
-    let is_copied = cp.arg(&partial).kill_on_drop(true).status().await?.success();
+    let mut cp = cp.arg(&partial).kill_on_drop(true).spawn()?;
+    while fits() && timeout(FREE_SPACE_INTERVAL, cp.wait()).await.is_err() {}
+    let _has_ended = cp.kill().await;
+    let is_copied = cp.wait().await?.success() && fits();
     if is_copied {
         let copy = File::open(&partial)?;
         tokio::task::spawn_blocking(|| rustix::fs::syncfs(copy)).await??;
         let _another_pod_was_first = renameat_with(CWD, &partial, CWD, top, RenameFlags::NOREPLACE);
     }
     name::remove(partial).await?;
-    ensure!(is_copied, "is the disk full?");
+    ensure!(is_copied, "it does not fit: raise `work offer --disk`, or free the disk");
     Ok(())
 }

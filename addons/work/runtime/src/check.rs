@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use work_model::{Container, Handler, Input, Pod, Role, Security};
 
 use crate::limits::{
-    CONTAINERS_MAX, GROUPS_MAX, IDS, LABEL_MAX, PATH_BYTES_MAX, PATHS_MAX, STOP_GRACE_S_MAX,
+    CONTAINERS_MAX, GROUPS_MAX, IDS, LABEL_MAX, MOUNTS_MAX, PATH_BYTES_MAX, PATHS_MAX, STOP_GRACE_S_MAX,
 };
 
 /// The capabilities that a container with an image can have, in its user namespace. It has all of them by default.
@@ -68,6 +68,12 @@ pub fn containers(containers: &[Container]) -> Result<()> {
         "a replica needs 1 to {CONTAINERS_MAX} containers"
     );
     ensure!(containers[0].role == Role::Main, "the first container must be a main one");
+    let all = || containers.iter().flat_map(|container| container.volumes.values());
+    let in_memory: BTreeSet<_> = all().filter(|volume| volume.is_memory).map(|volume| &volume.name).collect();
+    ensure!(
+        in_memory.len() + all().filter(|volume| volume.sub_path.is_some()).count() <= MOUNTS_MAX,
+        "a replica may have {MOUNTS_MAX} sub-paths and volumes in memory: mount whole volumes"
+    );
     let mut names = BTreeSet::new();
     for container in containers {
         ensure!(names.insert(label(&container.name)?), "two containers are named {}", container.name);
@@ -148,7 +154,9 @@ pub fn label(text: &str) -> Result<&str> {
 fn program(container: &Container) -> Result<()> {
     let Security { user, group, groups, volume_group, added, .. } = &container.security;
     ensure!(
-        user.or(*group).or(*volume_group).is_none() && groups.is_empty() && container.security.account.is_none(),
+        user.or(*group).or(*volume_group).is_none()
+            && groups.is_empty()
+            && container.security.account.is_none(),
         "a program of the machine runs as a user that systemd picks: remove the user and group IDs, or use an image"
     );
     // Every replica may use every port.

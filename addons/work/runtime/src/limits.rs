@@ -4,6 +4,9 @@
 pub const CONTAINERS_MAX: usize = 16;
 /// Files and volumes of a container. Each may need a mount.
 pub const PATHS_MAX: usize = 256;
+/// Sub-paths and volumes in memory of a pod. Each is a mount of the machine, which may have 100,000, and systemd reads
+/// them all after each change.
+pub const MOUNTS_MAX: usize = 64;
 /// Bytes of a DNS label.
 pub const LABEL_MAX: usize = 63;
 /// Bytes of a path. A check compares each path with all others.

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use work_runtime::check;
+use work_runtime::limits::MOUNTS_MAX;
 
 /// Whether a container is accepted with an image, and as a program of the machine.
 fn verdicts(fields: &Value) -> [bool; 2] {
@@ -62,6 +63,16 @@ fn only_images_may_have_users_terminals_and_mounts_in_volumes() {
         json!({"input": "once"}),
     ] {
         assert_eq!(verdicts(&case), [true, false], "{case}");
+    }
+}
+
+#[test]
+fn a_pod_cannot_fill_the_mount_table_of_its_machine() {
+    for (field, value) in [("is_memory", json!(true)), ("sub_path", json!("a"))] {
+        let volume = |name| json!({"name": name, "is_persistent": false, field: value});
+        let volumes = |count| (0..count).map(|n| (format!("/{n}"), volume(n.to_string()))).collect::<Value>();
+        assert_eq!(verdicts(&json!({"volumes": volumes(MOUNTS_MAX)})), [true, true]);
+        assert_eq!(verdicts(&json!({"volumes": volumes(MOUNTS_MAX + 1)})), [false, false]);
     }
 }
 

@@ -28,6 +28,7 @@ fn images_get_their_volumes_and_rights_and_leave_no_dead_containers() {
         ada.shell(REGISTRY);
         tags_resolve_to_the_digest_of_their_index(ada);
         claims_are_shared_and_links_are_refused(ada, BOX);
+        an_image_gives_no_orders_to_the_runtime(ada);
         the_security_settings_apply(ada);
 
         ada.shell("podman create --name mine localhost/box true");
@@ -104,6 +105,19 @@ pub(super) fn claims_are_shared_and_links_are_refused(ada: &Booted, image: Optio
     assert!(usage()["is_used"] == false && usage()["bytes"].as_u64() > Some(0));
     act(ada, "shared", json!("remove_volumes")).unwrap();
     assert_ne!(usage()["name"], "shared");
+}
+
+fn an_image_gives_no_orders_to_the_runtime(ada: &Booted) {
+    ada.shell(
+        r#"set -e; mkdir /root/hostile; cd /root/hostile; podman push localhost/box dir:.
+        sed -i 's|^{|{"annotations":{"run.oci.keep_original_groups":"1"},|' manifest.json
+        podman save --output ../box.tar localhost/box; podman rmi localhost/box
+        podman tag $(podman pull --quiet dir:.) localhost/box"#,
+    );
+    start_pod(ada, "web-0", json!({"containers": [container(BOX, IDLE)]}));
+    await_problem(ada, "its image has an annotation run.oci.*");
+    act(ada, "web-0", json!("kill")).unwrap();
+    ada.shell("podman rmi localhost/box; podman load --input /root/box.tar");
 }
 
 fn the_security_settings_apply(ada: &Booted) {
