@@ -5,7 +5,7 @@ use std::rc::Rc;
 use anyhow::Result;
 use api::{OpenWireRequest, PublishRequest, Wire, WireRole};
 use tonic::Code;
-use work_runtime::{Action, Redirect, Route};
+use work_runtime::{Action, Isolation, Redirect, Route};
 
 use crate::agent::Agent;
 use crate::catalog::Service;
@@ -22,6 +22,7 @@ struct Firewall {
     services: Option<Rc<[Service]>>,
     redirects: Option<Vec<Redirect>>,
     routes: Option<Vec<Route>>,
+    isolation: Option<Option<Isolation>>,
 }
 
 pub(crate) fn vwire_id(pod: &str) -> String {
@@ -45,6 +46,7 @@ pub(crate) async fn keep(agent: &Agent, pod: &Pod, succeeded: impl Fn()) -> Resu
     let guest = pod.context.guest.as_ref().unwrap_or(&pod.name);
     let mut mirror = agent.mirror.subscribe();
     let mut catalog = agent.services.changes();
+    let mut store = agent.store.subscribe();
     let mut exposure = pod.exposure.subscribe();
     let mut firewall = Firewall::default();
     let mut published = vec![];
@@ -77,6 +79,7 @@ pub(crate) async fn keep(agent: &Agent, pod: &Pod, succeeded: impl Fn()) -> Resu
         tokio::select! {
             _ = mirror.changed() => {}
             _ = catalog.changed() => {}
+            _ = store.changed() => {}
             _ = exposure.changed() => {}
         }
     }
@@ -103,9 +106,14 @@ async fn connect(agent: &Agent, pod: &Pod, guest: &str, firewall: &mut Firewall)
 }
 
 impl Firewall {
-    /// Applies the current services, and returns them.
+    /// Applies the current policies and services, and returns the services.
     async fn update(&mut self, agent: &Agent, pod: &Pod) -> Result<Rc<[Service]>> {
         let services = agent.services.current().await;
+        let isolation = agent.isolation(&pod.context);
+        if self.isolation.as_ref() != Some(&isolation) {
+            agent.change_firewall(&pod.name, Action::Isolate(isolation.clone())).await?;
+            self.isolation = Some(isolation);
+        }
         if self.services.as_ref().is_some_and(|applied| Rc::ptr_eq(applied, &services)) {
             return Ok(services);
         }

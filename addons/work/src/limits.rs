@@ -19,8 +19,8 @@ pub(crate) const SURGE_DEFAULT: work_model::Amount = work_model::Amount::Percent
 pub(crate) const WORKLOAD_NAME_MAX: usize = 52;
 /// Characters of a scheduled job's name. Its ordinals have eight digits.
 pub(crate) const SCHEDULED_NAME_MAX: usize = 50;
-/// Characters of a claim's name in the label of its volume, which also has the `uid`.
-pub(crate) const CLAIM_PREFIX_MAX: usize = 40;
+/// Characters of a claim's name in the label of its volume, which also has a digest and the `uid`.
+pub(crate) const CLAIM_PREFIX_MAX: usize = 29;
 /// Completions of a job. Each keeps its slot, and one machine may have to run all.
 pub(crate) const COMPLETIONS_MAX: u32 = 100;
 /// Characters of other names: two labels, for a name in a namespace.

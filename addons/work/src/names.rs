@@ -4,7 +4,7 @@
 //! the instances of all machines.
 
 use api::{Protocol, PublishRequest, Sharing};
-use work_model::{Key, Port};
+use work_model::{Key, Labels, Port};
 use work_placement::Exposure;
 use work_runtime::Redirect;
 
@@ -87,17 +87,24 @@ pub(crate) fn redirects(context: &Context, services: &[Service]) -> Vec<Redirect
 }
 
 fn selecting<'a>(context: &'a Context, services: &'a [Service]) -> impl Iterator<Item = &'a Service> {
+    services.iter().filter(move |service| {
+        service.options.external_name.is_none()
+            && !service.selector.is_empty()
+            && is_selected(context, &service.name, &service.selector)
+    })
+}
+
+/// Whether a pod is in the namespace of the object `name`, and has all its labels.
+pub(crate) fn is_selected(context: &Context, name: &str, selector: &Labels) -> bool {
     let has_label = |(label, value): (&String, &String)| match label.as_str() {
         "statefulset.kubernetes.io/pod-name" => *value == pod_name(context),
         "apps.kubernetes.io/pod-index" => *value == context.slot.ordinal.to_string(),
         _ => context.labels.get(label) == Some(value),
     };
-    services.iter().filter(move |service| {
-        Key::split(&service.name).1 == Key::split(&context.slot.workload).1
-            && service.options.external_name.is_none()
-            && !service.selector.is_empty()
-            && service.selector.iter().all(has_label)
-    })
+    let workload = &context.slot.workload;
+    // A node port would open an etcd to everybody, with the rights of its host.
+    let is_etcd = work_consensus::owner(workload) != workload;
+    !is_etcd && Key::split(name).1 == Key::split(workload).1 && selector.iter().all(has_label)
 }
 
 fn instance(

@@ -303,7 +303,14 @@ impl Agent {
         };
         let is_imported = || self.store.borrow().versions.iter().any(is_needed);
         match key.kind {
-            Kind::Service | Kind::Namespace | Kind::Node => self.access.has_any(node, &[DEPLOY, HOST]),
+            Kind::Service
+            | Kind::Policy
+            | Kind::Namespace
+            | Kind::Node
+            | Kind::Role
+            | Kind::RoleBinding
+            | Kind::ClusterRole
+            | Kind::ClusterRoleBinding => self.access.has_any(node, &[DEPLOY, HOST]),
             Kind::Workload | Kind::ConfigMap | Kind::Secret | Kind::Claim | Kind::Account | Kind::Budget => {
                 hosts(key) || self.access.allows(node, DEPLOY, &key.name) || is_imported()
             }

@@ -12,11 +12,13 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 use work_model::{Content, Error, Key, NODE_PORTS, Port, ServiceOptions};
 use work_runtime::limits::TARGETS_MAX;
-use work_runtime::{Action, Route};
+use work_runtime::{Action, Isolation, Route};
 
 use crate::agent::{Agent, update};
 use crate::catalog::{self, Instances, Service};
 use crate::limits::{AFFINITIES_MAX, DNS_NAME_MAX, FIREWALL_CALLS_MAX, PLAN_PAUSE, RETRY, RETRY_MAX};
+use crate::names::is_selected;
+use crate::pod::Context;
 use crate::store::digest;
 
 pub(crate) struct Services {
@@ -143,6 +145,19 @@ impl Agent {
             }
         }
         routes
+    }
+
+    /// The effect of the network policies on one pod. As in Kubernetes, its own machine always reaches it.
+    pub(crate) fn isolation(&self, context: &Context) -> Option<Isolation> {
+        let mut open: Option<Vec<Port>> = None;
+        for (key, version) in &self.store.borrow().versions {
+            if let Content::Policy { selector, ports } = &version.manifest.content
+                && is_selected(context, &key.name, selector)
+            {
+                open.get_or_insert_default().extend(ports.as_ref()?);
+            }
+        }
+        Some(Isolation { ports: open?, clients: self.access.addresses(&self.node.id) })
     }
 
     /// Sends an action for a pod's firewall to the runner.

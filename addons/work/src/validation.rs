@@ -60,9 +60,18 @@ pub(crate) fn check(key: &Key, content: &Content) -> Result<()> {
             );
             check_name(&key.name, LABEL_MAX)
         }
+        (Kind::Policy, Content::Policy { selector, ports }) => {
+            ensure!(ports.iter().flatten().count() <= PORTS_MAX, "a policy has up to {PORTS_MAX} ports");
+            check_labels(selector)
+        }
         (Kind::ConfigMap | Kind::Secret, Content::Data(data)) => check_base64(data),
         (Kind::Node, Content::Node { labels, .. }) => check_labels(labels),
-        (Kind::Namespace | Kind::Claim | Kind::Account | Kind::Budget, Content::Empty) => Ok(()),
+        (Kind::Namespace | Kind::Claim | Kind::Account | Kind::Budget | Kind::Policy, Content::Empty) => {
+            Ok(())
+        }
+        (Kind::Role | Kind::RoleBinding | Kind::ClusterRole | Kind::ClusterRoleBinding, Content::Empty) => {
+            Ok(())
+        }
         (kind, _) => bail!("this is not the content of a {kind:?}"),
     }
 }

@@ -1,6 +1,6 @@
 //! Persistent volumes: binds claims to this machine, lists and deletes volumes, and sweeps those of deleted objects.
 //!
-//! The runner stores a volume under a label: `NAME-ORDINAL` for a slot, or `NAME-cUID` for a claim. So a claim that is
+//! The runner stores a volume under a label: `NAME-ORDINAL` for a slot, or `NAME-cDIGESTUID` for a claim. So a claim that is
 //! created again starts empty.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +22,7 @@ use crate::calls::{Call, unavailable};
 use crate::commands::{Report, table};
 use crate::limits::{CLAIM_PREFIX_MAX, RETRY_MAX};
 use crate::objects::workload_key;
+use crate::store::digest;
 
 /// A volume on one machine.
 #[derive(Serialize, Deserialize)]
@@ -38,14 +39,15 @@ pub(crate) fn claim_key(name: &str) -> Key {
     Key { kind: Kind::Claim, name: name.into() }
 }
 
+/// An author chooses the `uid`, and different names can have the same prefix. So only the digest keeps claims apart.
 fn label(claim: &str, uid: u64) -> String {
     let prefix = claim.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
-    format!("{prefix:.CLAIM_PREFIX_MAX$}-c{uid:016x}")
+    format!("{prefix:.CLAIM_PREFIX_MAX$}-c{:.16}{uid:016x}", digest(claim))
 }
 
 /// Whether a label belongs to a claim with this name and any `uid`.
 fn is_claim_of(text: &str, claim: &str) -> bool {
-    let uid = text.rsplit_once("-c").and_then(|(_, uid)| u64::from_str_radix(uid, 16).ok());
+    let uid = text.get(text.len().saturating_sub(16)..).and_then(|uid| u64::from_str_radix(uid, 16).ok());
     uid.is_some_and(|uid| label(claim, uid) == text)
 }
 
@@ -260,6 +262,14 @@ mod tests {
         assert_eq!(etcd_owner("milvus-etcd-2"), Some("milvus"));
         assert_eq!(etcd_owner("milvus-2"), None);
         assert_eq!(etcd_owner(&label("milvus-etcd", 2)), None);
+    }
+
+    #[test]
+    fn a_claim_with_a_similar_name_and_a_copied_uid_has_its_own_volume() {
+        let long = "a".repeat(CLAIM_PREFIX_MAX);
+        assert_ne!(label("db.data", 7), label("db-data", 7));
+        assert_ne!(label(&format!("{long}--prod"), 7), label(&format!("{long}--test"), 7));
+        work_runtime::check::label(&label(&format!("{long}--prod"), u64::MAX)).unwrap();
     }
 
     #[test]

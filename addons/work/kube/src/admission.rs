@@ -108,7 +108,9 @@ pub(crate) fn keep_hidden(
     let Ok(known) = earlier.finish() else { return new };
     report.warnings.retain(|warning| !known.contains(warning));
     // Uncordoning also ends a drain.
-    if matches!(new, Content::Node { is_cordoned: false, .. } | Content::Service { .. }) {
+    if matches!(new, Content::Node { is_cordoned: false, .. } | Content::Service { .. })
+        || key.kind == Kind::Policy
+    {
         return new;
     }
     let mut kept =

@@ -64,8 +64,9 @@ pub(crate) async fn process(
     let mut response =
         create_response_with_body(&head, || http::empty().into_body()).map_err(Status::invalid)?;
     response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));
+    let is_command = matches!(target, Attach::Exec { .. });
     // A client that only watches the main process must not close its input.
-    let closes_input = !request.flag("stdin") && matches!(target, Attach::Exec { .. });
+    let closes_input = is_command && !request.flag("stdin");
     let process = cluster.attach(replica, target).await;
     let permit = request.permit.clone();
     tokio::task::spawn_local(async move {
@@ -78,7 +79,11 @@ pub(crate) async fn process(
             Ok(process) => relay(&mut socket, process, closes_input).await,
             Err(error) => Some(Status::from(error).to_json()),
         };
-        if let Some(status) = status {
+        if let Some(mut status) = status {
+            // kubectl reads the exit code of a main process from the pod. After a failure here, it would print the log again.
+            if !is_command && status["reason"] == "NonZeroExitCode" {
+                status = json!({"status": "Success"});
+            }
             finish(socket, &status).await;
         }
     });

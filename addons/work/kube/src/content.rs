@@ -6,6 +6,7 @@ mod container;
 mod environment;
 mod mount;
 mod pod;
+mod policy;
 mod quantity;
 mod service;
 mod workload;
@@ -23,6 +24,7 @@ use crate::json::Json;
 use crate::report::Report;
 use crate::resource::{Id, Resource};
 use crate::schema;
+use crate::unsupported::ROLES;
 
 /// Converts a normalised object. The result is valid only if the report has no problems.
 pub(crate) fn convert(id: &Id, object: &Value, report: &mut Report) -> Content {
@@ -37,6 +39,7 @@ pub(crate) fn convert(id: &Id, object: &Value, report: &mut Report) -> Content {
         | Resource::ReplicationController
         | Resource::StatefulSet => Content::Workload(workload::convert(id, object, report).into()),
         Resource::Service => service::convert(&object["spec"], report),
+        Resource::NetworkPolicy => policy::convert(&object["spec"], report),
         Resource::ConfigMap => data(&object["binaryData"], &object["data"], report),
         Resource::Secret => {
             let is_token = object["type"] == "kubernetes.io/service-account-token";
@@ -53,11 +56,22 @@ pub(crate) fn convert(id: &Id, object: &Value, report: &mut Report) -> Content {
             report.require(is_shared, "Hopmesh cannot keep a claim to one pod: use ReadWriteOnce");
             Content::Empty
         }
-        Resource::ControllerRevision
+        Resource::ClusterRoleBinding | Resource::RoleBinding => {
+            // Only Kubernetes' own roles could grant anything, because stored roles have no rules.
+            let role = object.at("roleRef.name").text();
+            let is_built_in = object.at("roleRef.kind") == "ClusterRole"
+                && (role.starts_with("system:")
+                    || ["admin", "cluster-admin", "edit", "view"].contains(&role));
+            report.require(!is_built_in, format_args!("Hopmesh does not have the role {role}: {ROLES}"));
+            Content::Empty
+        }
+        Resource::ClusterRole
+        | Resource::ControllerRevision
         | Resource::EndpointSlice
         | Resource::Event
         | Resource::Namespace
         | Resource::PodDisruptionBudget
+        | Resource::Role
         | Resource::ServiceAccount => Content::Empty,
     }
 }

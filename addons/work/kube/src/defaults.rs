@@ -73,15 +73,20 @@ fn defaults(id: &Id, sent: &Value) -> Value {
         }),
         Resource::Service => json!({"type": "ClusterIP"}),
         Resource::Secret => return json!({"type": "Opaque"}),
-        Resource::ConfigMap
+        Resource::ClusterRole
+        | Resource::ClusterRoleBinding
+        | Resource::ConfigMap
         | Resource::ControllerRevision
         | Resource::EndpointSlice
         | Resource::Event
         | Resource::Namespace
+        | Resource::NetworkPolicy
         | Resource::Node
         | Resource::PersistentVolumeClaim
         | Resource::Pod
         | Resource::PodDisruptionBudget
+        | Resource::Role
+        | Resource::RoleBinding
         | Resource::ServiceAccount => return json!({}),
     };
     json!({"spec": spec})

@@ -83,6 +83,12 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
             spec.set("selector", json!(selector));
             object.set("spec", spec);
         }
+        Content::Policy { selector, ports } => {
+            let port = |port: &Port| json!({"port": port.number, "protocol": if port.is_udp { "UDP" } else { "TCP" }});
+            let rule = |one| json!({"ports": [port(one)]});
+            let rules = ports.as_ref().map_or(json!([{}]), |ports| ports.iter().map(rule).collect());
+            object.set("spec", json!({"podSelector": {"matchLabels": selector}, "ingress": rules}));
+        }
         Content::Data(values) => {
             let mut data = json!({"data": null, "binaryData": null, "stringData": null});
             merge(object, &data);
@@ -98,6 +104,9 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
         Content::Node { is_cordoned, is_drained, labels } => {
             object.set("spec.unschedulable", (*is_cordoned || *is_drained).then_some(true));
             object.set("metadata.labels", json!(labels));
+        }
+        Content::Empty if id.resource == Resource::NetworkPolicy => {
+            object.set("spec", json!({"policyTypes": ["Egress"], "egress": [{}]}));
         }
         Content::Empty => {}
     }

@@ -13,10 +13,13 @@ use crate::limits::NAME_MAX;
 pub(crate) const DEFAULT_NAMESPACE: &str = "default";
 /// Separates the name from the namespace in a key.
 const SEPARATOR: &str = "--";
+const RBAC: &str = "rbac.authorization.k8s.io";
 
 /// Each variant is named after its `kind`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Resource {
+    ClusterRole,
+    ClusterRoleBinding,
     ConfigMap,
     ControllerRevision,
     CronJob,
@@ -26,12 +29,15 @@ pub(crate) enum Resource {
     Event,
     Job,
     Namespace,
+    NetworkPolicy,
     Node,
     PersistentVolumeClaim,
     Pod,
     PodDisruptionBudget,
     ReplicaSet,
     ReplicationController,
+    Role,
+    RoleBinding,
     Secret,
     Service,
     ServiceAccount,
@@ -39,7 +45,9 @@ pub(crate) enum Resource {
 }
 
 impl Resource {
-    pub(crate) const ALL: [Self; 19] = [
+    pub(crate) const ALL: [Self; 24] = [
+        Self::ClusterRole,
+        Self::ClusterRoleBinding,
         Self::ConfigMap,
         Self::ControllerRevision,
         Self::CronJob,
@@ -49,12 +57,15 @@ impl Resource {
         Self::Event,
         Self::Job,
         Self::Namespace,
+        Self::NetworkPolicy,
         Self::Node,
         Self::PersistentVolumeClaim,
         Self::Pod,
         Self::PodDisruptionBudget,
         Self::ReplicaSet,
         Self::ReplicationController,
+        Self::Role,
+        Self::RoleBinding,
         Self::Secret,
         Self::Service,
         Self::ServiceAccount,
@@ -64,6 +75,8 @@ impl Resource {
     /// The API group, the short name, and the kind of object that stores it.
     pub(crate) fn definition(self) -> (&'static str, Option<&'static str>, Option<Kind>) {
         match self {
+            Self::ClusterRole => (RBAC, None, Some(Kind::ClusterRole)),
+            Self::ClusterRoleBinding => (RBAC, None, Some(Kind::ClusterRoleBinding)),
             Self::ConfigMap => ("", Some("cm"), Some(Kind::ConfigMap)),
             Self::ControllerRevision => ("apps", None, None),
             Self::CronJob => ("batch", Some("cj"), Some(Kind::Workload)),
@@ -73,12 +86,15 @@ impl Resource {
             Self::Event => ("", Some("ev"), None),
             Self::Job => ("batch", None, Some(Kind::Workload)),
             Self::Namespace => ("", Some("ns"), Some(Kind::Namespace)),
+            Self::NetworkPolicy => ("networking.k8s.io", Some("netpol"), Some(Kind::Policy)),
             Self::Node => ("", Some("no"), Some(Kind::Node)),
             Self::PersistentVolumeClaim => ("", Some("pvc"), Some(Kind::Claim)),
             Self::Pod => ("", Some("po"), Some(Kind::Workload)),
             Self::PodDisruptionBudget => ("policy", Some("pdb"), Some(Kind::Budget)),
             Self::ReplicaSet => ("apps", Some("rs"), Some(Kind::Workload)),
             Self::ReplicationController => ("", Some("rc"), Some(Kind::Workload)),
+            Self::Role => (RBAC, None, Some(Kind::Role)),
+            Self::RoleBinding => (RBAC, None, Some(Kind::RoleBinding)),
             Self::Secret => ("", None, Some(Kind::Secret)),
             Self::Service => ("", Some("svc"), Some(Kind::Service)),
             Self::ServiceAccount => ("", Some("sa"), Some(Kind::Account)),
@@ -95,7 +111,7 @@ impl Resource {
     }
 
     pub(crate) fn plural(self) -> String {
-        self.kind().to_lowercase() + "s"
+        plural(&self.kind())
     }
 
     pub(crate) fn api_version(self) -> String {
@@ -108,7 +124,7 @@ impl Resource {
     }
 
     pub(crate) fn is_namespaced(self) -> bool {
-        !matches!(self, Self::Namespace | Self::Node)
+        !matches!(self, Self::ClusterRole | Self::ClusterRoleBinding | Self::Namespace | Self::Node)
     }
 
     pub(crate) fn is_scalable(self) -> bool {
@@ -189,5 +205,16 @@ impl fmt::Display for Id {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let resource = format!("{}.{}", self.resource.plural(), self.resource.group());
         write!(formatter, "{} {:?}", resource.trim_end_matches('.'), self.name)
+    }
+}
+
+/// The name of a kind in a URL.
+pub(crate) fn plural(kind: &str) -> String {
+    let name = kind.to_lowercase();
+    match name.strip_suffix('y') {
+        None if name.ends_with("ss") => name + "es",
+        None if name.ends_with('s') => name,
+        Some(stem) => format!("{stem}ies"),
+        None => name + "s",
     }
 }

@@ -39,7 +39,9 @@ fn cells(resource: Resource, entry: Option<&Entry>) -> Vec<(&'static str, String
         Resource::ConfigMap => vec![keys()],
         Resource::Secret => vec![field(("Type", "type")), keys()],
         Resource::Namespace | Resource::PersistentVolumeClaim => fields(&[("Status", "status.phase")]),
-        Resource::ServiceAccount => vec![],
+        Resource::ClusterRole | Resource::Role | Resource::ServiceAccount => vec![],
+        Resource::ClusterRoleBinding | Resource::RoleBinding => fields(&[("Role", "roleRef.name")]),
+        Resource::NetworkPolicy => fields(&[("Pod-selector", "spec.podSelector.matchLabels")]),
         Resource::ControllerRevision => fields(&[("Revision", "revision")]),
         Resource::Event => {
             fields(&[("Reason", "reason"), ("Object", "involvedObject.name"), ("Message", "message")])
@@ -97,7 +99,7 @@ fn pod_cells(entry: Option<&Entry>, pod: &Value) -> Vec<(&'static str, String)> 
     let count = pod.at("spec.containers").items().len();
     vec![
         ("Ready", format!("{}/{count}", if replica.phase == Phase::Ready { count } else { 0 })),
-        ("Status", reason(replica.phase).into()),
+        ("Status", reason(&replica).into()),
         ("Restarts", replica.restarts.to_string()),
     ]
 }

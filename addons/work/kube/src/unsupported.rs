@@ -13,17 +13,16 @@ pub(crate) struct Unsupported {
 
 const INGRESS: &str = "use the Service's name on the mesh, a NodePort, or `hopmesh share`";
 const SCALER: &str = "set spec.replicas, or use `kubectl scale`";
-const ROLES: &str = "pods cannot call the Kubernetes API, so omit it (in most charts, rbac.create=false); \
+pub(crate) const ROLES: &str = "pods cannot call the Kubernetes API, so omit roles and their bindings (in most charts, rbac.create=false); \
                      `hopmesh policy edit` sets the rights of machines";
-const POLICY: &str = "omit it, and write rules for work:NAME with `hopmesh policy edit`";
+pub(crate) const POLICY: &str = "write rules for work:NAME with `hopmesh policy edit` instead";
 const STORAGE: &str = "a PersistentVolumeClaim alone gets a directory on a machine";
 const QUOTA: &str = "set resources on the containers, and limit machines with `hopmesh work offer`";
 const OPERATOR: &str = "operators cannot run here, so deploy the workloads that they would create";
-const RBAC: &str = "apis/rbac.authorization.k8s.io/v1";
 const ADMISSION: &str = "apis/admissionregistration.k8s.io/v1";
 const NETWORKING: &str = "apis/networking.k8s.io/v1";
 
-pub(crate) static KINDS: [Unsupported; 20] = [
+pub(crate) static KINDS: [Unsupported; 15] = [
     namespaced("api/v1", "Endpoints", "use a Service with a selector, or of the type ExternalName"),
     namespaced("api/v1", "LimitRange", QUOTA),
     global("api/v1", "PersistentVolume", STORAGE),
@@ -36,11 +35,6 @@ pub(crate) static KINDS: [Unsupported; 20] = [
     namespaced("apis/autoscaling/v2", "HorizontalPodAutoscaler", SCALER),
     namespaced(NETWORKING, "Ingress", INGRESS),
     global(NETWORKING, "IngressClass", INGRESS),
-    namespaced(NETWORKING, "NetworkPolicy", POLICY),
-    global(RBAC, "ClusterRole", ROLES),
-    global(RBAC, "ClusterRoleBinding", ROLES),
-    namespaced(RBAC, "Role", ROLES),
-    namespaced(RBAC, "RoleBinding", ROLES),
     global("apis/scheduling.k8s.io/v1", "PriorityClass", "omit it, because no pod displaces another"),
     global("apis/storage.k8s.io/v1", "CSIDriver", STORAGE),
     global("apis/storage.k8s.io/v1", "StorageClass", STORAGE),
@@ -48,13 +42,7 @@ pub(crate) static KINDS: [Unsupported; 20] = [
 
 impl Unsupported {
     pub(crate) fn plural(&self) -> String {
-        let name = self.kind.to_lowercase();
-        match name.strip_suffix('y') {
-            None if name.ends_with("ss") => name + "es",
-            None if name.ends_with('s') => name,
-            Some(stem) => format!("{stem}ies"),
-            None => name + "s",
-        }
+        crate::resource::plural(self.kind)
     }
 
     pub(crate) fn message(&self) -> String {
@@ -69,6 +57,8 @@ pub(crate) fn alternative(path: &str) -> &'static str {
         "hostPort" | "hostNetwork" | "externalIPs" | "loadBalancerIP" => INGRESS,
         "privileged" | "hostPID" | "hostIPC" => "run such a program as a service of the machine",
         "serviceAccountToken" => "pods cannot call the Kubernetes API",
+        "rules" | "aggregationRule" => ROLES,
+        "from" => POLICY,
         _ => "see `kubectl explain`",
     }
 }

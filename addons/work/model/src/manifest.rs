@@ -39,6 +39,16 @@ pub enum Kind {
     Account,
     /// [`Content::Empty`]: a Kubernetes disruption budget.
     Budget,
+    /// [`Content::Policy`], or [`Content::Empty`] if it restricts nothing.
+    Policy,
+    /// [`Content::Empty`]: a Kubernetes role without rules.
+    Role,
+    /// [`Content::Empty`]: the binding of such a role.
+    RoleBinding,
+    /// The same as [`Kind::Role`], without a namespace.
+    ClusterRole,
+    /// The same as [`Kind::RoleBinding`], without a namespace.
+    ClusterRoleBinding,
 }
 
 /// One version of an object. Its digest is the SHA-256 of its JSON.
@@ -79,6 +89,13 @@ pub enum Content {
         /// The settings that the first version of the agent ignores.
         #[serde(default, skip_serializing_if = "is_default")]
         options: ServiceOptions,
+    },
+    /// A Kubernetes network policy. A replica that any policy selects is open only at the ports of these policies.
+    Policy {
+        /// It selects the replicas of the same namespace that have all these labels.
+        selector: Labels,
+        /// `None` stands for all ports.
+        ports: Option<Vec<Port>>,
     },
     /// Values in base64, by key.
     Data(BTreeMap<String, String>),

@@ -13,7 +13,7 @@ use rustix::thread::UnshareFlags;
 use tokio::task::spawn_blocking;
 use work_model::{CLUSTER_RANGE, Port};
 use work_runtime::limits::TARGETS_MAX;
-use work_runtime::{Link, Redirect, Route};
+use work_runtime::{Isolation, Link, Redirect, Route};
 
 use crate::name::Name;
 
@@ -118,6 +118,24 @@ pub(crate) async fn route(name: &Name, routes: &[Route]) -> Result<()> {
     replace_table(name, "services.nft", "ip services", &chains)
         .await
         .context("cannot route cluster addresses")
+}
+
+pub(crate) async fn isolate(name: &Name, isolation: Option<&Isolation>) -> Result<()> {
+    if isolation.is_none() && !name.path("policy.nft").exists() {
+        return Ok(());
+    }
+    let chain = isolation.map_or_else(String::new, |Isolation { ports, clients }| {
+        let source = |ip: &IpAddr| format!("{} saddr {ip}", if ip.is_ipv4() { "ip" } else { "ip6" });
+        let open = ports.iter().copied().map(destination).chain(clients.iter().map(source));
+        let rules: String = open.map(|packets| packets + " accept\n").collect();
+        format!(
+            "chain input {{ type filter hook input priority 0
+                ct state established,related accept
+                {rules}iifname mesh0 meta l4proto {{ tcp, udp, sctp }} drop
+            }}\n"
+        )
+    });
+    replace_table(name, "policy.nft", "inet policies", &chain).await.context("cannot close ports")
 }
 
 fn destination(port: Port) -> String {

@@ -101,6 +101,10 @@ async fn act(pods: &Rc<Pods>, name: &Name, action: Action, stream: UnixStream) -
             let _locked = pods.lock(name).await;
             network::route(name, &routes).await
         }
+        Action::Isolate(isolation) => {
+            let _locked = pods.lock(name).await;
+            network::isolate(name, isolation.as_ref()).await
+        }
         Action::Wires(annotation) => {
             let _locked = pods.lock(name).await;
             crate::wires::keep(&pods.bus, name, &annotation).await

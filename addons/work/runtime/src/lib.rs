@@ -104,6 +104,15 @@ impl From<&api::Wire> for Link {
 /// A port at the pod's addresses, and the port of the pod that it forwards to.
 pub type Redirect = (Port, u16);
 
+/// The connections from the mesh that a pod still accepts under its network policies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Isolation {
+    /// These ports are open to all clients.
+    pub ports: Vec<Port>,
+    /// All ports are open to these addresses.
+    pub clients: Vec<std::net::IpAddr>,
+}
+
 /// One port at the cluster address of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
@@ -165,6 +174,8 @@ pub enum Action {
     Redirect(Vec<Redirect>),
     /// Replaces the pod's routes to cluster addresses.
     Route(Vec<Route>),
+    /// Replaces the pod's isolation. With `None`, all its ports are open.
+    Isolate(Option<Isolation>),
     /// Opens the missing wires of this value of [`wire::ANNOTATION`], and returns when they are up. An empty value closes all.
     Wires(String),
     /// See [`Runner::attach`].

@@ -156,3 +156,10 @@ fn a_client_with_affinity_keeps_its_endpoint_while_others_appear() {
     assert_eq!(services.choose("client", service, &targets), targets[..1]);
     assert_eq!(services.choose("client", service, &targets[1..]).len(), 1);
 }
+
+#[test]
+fn no_service_selects_the_members_of_an_etcd() {
+    let selector = [("apps.kubernetes.io/pod-index".into(), "0".into())].into();
+    let selects = |workload| names::is_selected(&pod(workload, 0, ""), "thief", &selector);
+    assert!(selects("db") && !selects("db-etcd"));
+}

@@ -43,6 +43,7 @@ impl<'a> Pod<'a> {
         let hostname = self.spec["hostname"].word().or(is_bare.then_some(&self.id.name));
         let grace_s = self.spec["terminationGracePeriodSeconds"].integer();
         let mut template = Template {
+            health: "none".into(),
             labels: self.metadata["labels"].labels(),
             annotations,
             hostname: hostname.map(str::to_owned),

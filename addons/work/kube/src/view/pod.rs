@@ -10,11 +10,12 @@ use crate::json::{Json, timestamp};
 use crate::resource::{Id, Resource};
 
 /// The status of a pod in one word.
-pub(crate) fn reason(phase: Phase) -> &'static str {
-    match phase {
+pub(crate) fn reason(replica: &Replica) -> &'static str {
+    match replica.phase {
         Phase::Pending => "Pending",
         Phase::Starting => "Starting",
         Phase::Ready => "Running",
+        Phase::Failing if replica.restarts == 0 => "CannotStart",
         Phase::Failing => "CrashLoopBackOff",
         Phase::Stopping => "Terminating",
         Phase::Lost => "NodeLost",
@@ -43,6 +44,7 @@ pub(super) fn add_status(pod: &mut Entry, replica: Replica) {
     let is_ready = replica.phase == Phase::Ready;
     let phase = match replica.phase {
         Phase::Pending | Phase::Starting => "Pending",
+        Phase::Failing if replica.restarts == 0 => "Pending",
         Phase::Ready | Phase::Failing | Phase::Stopping => "Running",
         Phase::Lost => "Unknown",
         Phase::Succeeded => "Succeeded",
@@ -69,7 +71,7 @@ pub(super) fn add_status(pod: &mut Entry, replica: Replica) {
 /// A machine reports one state for all containers of a replica.
 fn container(spec: &Value, index: usize, replica: &Replica) -> Value {
     let started = timestamp(replica.started_unix);
-    let reason = reason(replica.phase);
+    let reason = reason(replica);
     let state = match replica.phase {
         Phase::Ready => json!({"running": {"startedAt": started}}),
         Phase::Succeeded | Phase::Failed => json!({"terminated": {
@@ -91,7 +93,7 @@ fn container(spec: &Value, index: usize, replica: &Replica) -> Value {
 pub(super) fn event(pod: &Entry) -> Option<Entry> {
     let replica = pod.replica.as_ref()?;
     let mut event = json!({
-        "type": "Warning", "reason": reason(replica.phase), "message": replica.problem.as_ref()?,
+        "type": "Warning", "reason": reason(replica), "message": replica.problem.as_ref()?,
         "involvedObject": pod.reference(), "source": {"component": "hopmesh"},
     });
     event.set("involvedObject.namespace", pod.id.namespace.as_str());

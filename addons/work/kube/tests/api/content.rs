@@ -127,3 +127,45 @@ async fn a_workload_gets_the_pull_secrets_of_a_later_account() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_network_policy_lists_ports_or_is_refused() {
+    with_cluster(async |cluster| {
+        let convert = async |spec: Value| {
+            let path = "apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
+            let (code, _) =
+                cluster.send("POST", path, json!({"metadata": {"name": "a"}, "spec": spec})).await;
+            let content = (code < 300).then(|| json!(cluster.manifest(Kind::Policy, "a").content));
+            cluster.send("DELETE", &format!("{path}/a"), Value::Null).await;
+            content
+        };
+        let open = |ports| Some(json!({"policy": {"selector": {}, "ports": ports}}));
+        let dns = json!({"ports": [{"port": 53, "protocol": "UDP"}]});
+        assert_eq!(convert(json!({"podSelector": {}})).await, open(json!([])));
+        assert_eq!(convert(json!({"ingress": [dns, {}]})).await, open(Value::Null));
+        let both = json!({"ingress": [dns], "egress": [{}]});
+        assert_eq!(convert(both).await, open(json!([{"number": 53, "is_udp": true}])));
+        assert_eq!(convert(json!({"policyTypes": ["Egress"], "egress": [{}]})).await, Some(json!("empty")));
+        assert_eq!(convert(json!({"policyTypes": ["Egress"]})).await, None);
+        assert_eq!(convert(json!({"egress": [dns]})).await, None);
+        assert_eq!(convert(json!({"ingress": [{"from": [{"podSelector": {}}]}]})).await, None);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn only_roles_that_grant_nothing_are_accepted() {
+    with_cluster(async |cluster| {
+        let is_accepted = async |resource: &str, name: &str, mut object: Value| {
+            object["metadata"] = json!({"name": name});
+            cluster.send("POST", &format!("apis/rbac.authorization.k8s.io/v1/{resource}"), object).await.0
+                < 300
+        };
+        let binding = |name| json!({"roleRef": {"kind": "ClusterRole", "name": name}});
+        assert!(is_accepted("clusterroles", "a", json!({"rules": []})).await);
+        assert!(is_accepted("clusterrolebindings", "a", binding("a")).await);
+        assert!(!is_accepted("clusterroles", "b", json!({"rules": [{"verbs": ["get"]}]})).await);
+        assert!(!is_accepted("clusterrolebindings", "b", binding("view")).await);
+    })
+    .await;
+}
