@@ -71,6 +71,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-share-dht",
             "hopmesh-share-https",
             "hopmesh-wire",
+            "hopmesh-work-kube",
             "hopmesh-work-model",
             "hopmesh-work-runtime",
         ],

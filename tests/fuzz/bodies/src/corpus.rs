@@ -75,6 +75,7 @@ pub fn corpus() -> Vec<Seed> {
         crate::access::seeds(),
         crate::addons::seeds(),
         crate::krpc::seeds(),
+        crate::kube::seeds(),
         crate::pod::seeds(),
         crate::standard::seeds(),
         crate::broker::seeds(),

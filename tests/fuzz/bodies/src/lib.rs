@@ -16,6 +16,7 @@ pub mod corpus;
 mod credential;
 mod datagram;
 mod krpc;
+mod kube;
 mod merge;
 mod message;
 mod packet;
@@ -52,6 +53,7 @@ pub const TARGETS: &[(&str, Body)] = &[
     ("hub_link", broker::link),
     ("invite", text::invite),
     ("krpc", krpc::krpc),
+    ("kube", work_kube::fuzz::input),
     ("merge", merge::merge),
     ("mqtt", broker::mqtt),
     ("name", text::name),
