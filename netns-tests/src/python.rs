@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The packages that docs/reference/api.md installs and those of clients/nsm, in fixed versions.
-const PACKAGES: &str =
-    "grpcio==1.86.1 grpcio-tools==1.86.0 cryptography==51.0.1 grpclib==0.4.9 PyJWT==2.15.1 regopy==1.5.2";
+/// The packages that docs/reference/api.md installs, those of clients/nsm and Kubernetes' client, in fixed versions.
+const PACKAGES: &str = "grpcio==1.86.1 grpcio-tools==1.86.0 cryptography==51.0.1 grpclib==0.4.9 PyJWT==2.15.1 \
+                        regopy==1.5.2 kubernetes==37.0.3";
 /// The folder of the virtual environment, relative to this crate.
 const FOLDER: &str = "../target/python";
 

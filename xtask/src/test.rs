@@ -140,6 +140,8 @@ fn prepare<'a>(selection: &Selection<'a>, root: Option<Privilege>) -> Result<Opt
             packages::install_for_tests(root)?;
             tools::NODE.provide()?;
             tools::KUBECTL.provide()?;
+            tools::HELM.provide()?;
+            tools::K9S.provide()?;
             if selection.has(Group::Platforms) {
                 packages::install(root, packages::FOR_PLATFORMS)?;
             }

@@ -41,7 +41,7 @@ fn workloads_outlive_their_submitter_and_their_machines() {
     replicas_have_names_logs_and_commands(desk);
     a_service_adds_a_name_and_a_port(desk);
     why_names_each_obstacle(desk);
-    an_exit_gives_replicas_the_internet(&admin, desk, server(&ready(desk, "web", 2)[0]));
+    replicas_reach_the_internet_through_a_nat(&admin, desk);
     a_file_describes_exclusive_work(desk);
     restarts_leave_replicas_running(desk, server(&ready(desk, "web", 2)[0]));
     a_drain_moves_replicas(desk);
@@ -122,12 +122,9 @@ fn why_names_each_obstacle(desk: &Booted) {
     desk.shell("hopmesh work stop odd");
 }
 
-fn an_exit_gives_replicas_the_internet(public: &Machine, desk: &Booted, host: &Booted) {
+fn replicas_reach_the_internet_through_a_nat(public: &Machine, desk: &Booted) {
     let _site = public.start(&["python3", "-m", "http.server", "80"]);
     let fetch = format!("{CURL} {}", public.underlay4().expect("the machine must have an IPv4 address"));
-    prints(host, &fetch, "200");
-    assert_eq!(desk.shell(&format!("hopmesh work exec 0.web -- {fetch} || true")), "000");
-    host.shell("hopmesh exit offer");
     prints(desk, &format!("hopmesh work exec 0.web -- {fetch}"), "200");
 }
 

@@ -39,6 +39,20 @@ pub(crate) const KUBECTL: Tool = Tool {
     is_suitable: |version| version.starts_with(&[1, 32]),
     source: Source::Debian,
 };
+/// Installs a chart through the API of `hopmesh-work`.
+pub(crate) const HELM: Tool = Tool {
+    name: "helm",
+    version_arguments: &["version", "--short"],
+    is_suitable: |version| version.starts_with(&[4, 2]),
+    source: Source::Conda { package: "kubernetes-helm", version: "4.2" },
+};
+/// Shows pods, logs and a shell through the same API.
+pub(crate) const K9S: Tool = Tool {
+    name: "k9s",
+    version_arguments: &["version", "--short"],
+    is_suitable: |version| version.starts_with(&[0, 50]),
+    source: Source::Conda { package: "k9s", version: "0.50" },
+};
 
 /// Compiles C and links for other systems.
 pub(crate) const ZIG: Tool = Tool {
@@ -66,7 +80,7 @@ pub(crate) const ACTIONLINT: Tool = Tool {
     name: "actionlint",
     version_arguments: &["--version"],
     is_suitable: |version| version >= [1, 7].as_slice(),
-    source: Source::Conda { version: "1.7" },
+    source: Source::Conda { package: "actionlint", version: "1.7" },
 };
 
 /// A program that the tests need.
@@ -81,8 +95,8 @@ pub(crate) struct Tool {
 enum Source {
     /// The build of conda-forge if micromamba is installed, because compiling takes minutes. Otherwise crates.io.
     Crate { version: &'static str },
-    /// The package of the same name in conda-forge.
-    Conda { version: &'static str },
+    /// A package of conda-forge.
+    Conda { package: &'static str, version: &'static str },
     /// A package of PyPI, in a virtual environment.
     Python { requirement: &'static str },
     /// The package of the same name in [`RELEASE`].
@@ -105,8 +119,10 @@ impl Tool {
         }
         announce(&format!("installing {name} in target/tools"));
         let installed = match self.source {
-            Source::Crate { version } => from_conda(name, version).or_else(|_| from_crates_io(name, version)),
-            Source::Conda { version } => from_conda(name, version),
+            Source::Crate { version } => {
+                from_conda(name, name, version).or_else(|_| from_crates_io(name, version))
+            }
+            Source::Conda { package, version } => from_conda(name, package, version),
             Source::Python { requirement } => from_pypi(name, requirement),
             Source::Debian => unpack(name, RELEASE, &["download", name])
                 .and_then(|tree| link(name, &tree.join("usr/bin").join(name))),
@@ -165,8 +181,8 @@ fn parse_version(text: &str) -> Option<Vec<u32>> {
     numbers.find(|number| number.contains('.'))?.split('.').map(|part| part.parse().ok()).collect()
 }
 
-fn from_conda(name: &str, version: &str) -> Result<(), Failure> {
-    link(name, &conda_package(name, version)?.join("bin").join(name))
+fn from_conda(name: &str, package: &str, version: &str) -> Result<(), Failure> {
+    link(name, &conda_package(package, version)?.join("bin").join(name))
 }
 
 /// Unpacks a package of conda-forge with micromamba, and returns its folder.
