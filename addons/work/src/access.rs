@@ -21,9 +21,11 @@ pub(crate) const WIRE: &str = "wire";
 pub(crate) const OFFER: &str = "offer";
 
 /// The name on which a node needs [`DEPLOY`] to change this object. The settings of a machine affect all
-/// workloads.
+/// workloads, and a role can reveal all secrets.
 pub(crate) fn scope(key: &Key) -> &str {
-    if key.kind == Kind::Node { "*" } else { &key.name }
+    let is_global =
+        matches!(key.kind, Kind::Node | Kind::Role | Kind::RoleBinding | Kind::ClusterRole | Kind::ClusterRoleBinding);
+    if is_global { "*" } else { &key.name }
 }
 
 pub(crate) struct Access {

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::spawn_local;
+use work_kube::PodApi;
 use work_model::{NodeId, Offer, State};
 use work_runtime::Runner;
 
@@ -54,6 +55,7 @@ pub(crate) struct Agent {
     /// The input of the last plan.
     pub(crate) network: watch::Sender<Network>,
     pub(crate) state: watch::Sender<State>,
+    pub(crate) pod_api: PodApi,
     /// Requests a plan.
     pub(crate) wake: Notify,
     pub(crate) vwire_calls: Semaphore,
@@ -111,6 +113,7 @@ impl Agent {
         let directory = options.create_directory(PROGRAM)?;
         let node = Node::connect(options).await?;
         let new = Settings { disk: u64::from_be_bytes(sdk::random()), ..Settings::default() };
+        let state = watch::Sender::default();
         Ok(Self {
             options: options.clone(),
             settings: watch::Sender::new(store::read(&directory.join(SETTINGS))?.unwrap_or(new)),
@@ -126,7 +129,8 @@ impl Agent {
             fallbacks: Fallbacks::open(&directory)?.into(),
             prefetches: RefCell::default(),
             network: watch::Sender::default(),
-            state: watch::Sender::default(),
+            pod_api: PodApi::new(state.subscribe()),
+            state,
             wake: Notify::new(),
             vwire_calls: Semaphore::new(VWIRE_CALLS_MAX),
             fetches: Semaphore::new(FETCHES_MAX),

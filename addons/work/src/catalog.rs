@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use api::{ClusterRecord, ClusterRecordKind};
-use work_model::{CLUSTER_DOMAIN, Content, Key, Labels, Port, ServiceOptions, cluster_address};
+use work_model::{API_SERVICE, CLUSTER_DOMAIN, Content, Key, Labels, Port, PortOptions, ServiceOptions, cluster_address};
 use work_runtime::Route;
 
 use crate::limits::{CLUSTER_RECORDS_MAX, LINKED_SERVICES_MAX};
@@ -56,7 +56,7 @@ pub(crate) fn build<'a>(
 
 pub(crate) fn records(services: &[Service]) -> Vec<ClusterRecord> {
     let version = record(format!("dns-version.{CLUSTER_DOMAIN}"), ClusterRecordKind::Text, SPECIFICATION);
-    let mut records: Vec<_> = services.iter().flat_map(Service::records).chain([version]).collect();
+    let mut records: Vec<_> = services.iter().chain([&Service::api()]).flat_map(Service::records).chain([version]).collect();
     // Addresses come first, so they are the last to be cut off.
     records.sort_by(|a, b| (a.kind, &a.name, &a.value, a.port).cmp(&(b.kind, &b.name, &b.value, b.port)));
     records.dedup();
@@ -85,6 +85,19 @@ impl Service {
             address: has_address.then(|| cluster_address(&key.name)),
             endpoints: vec![],
         })
+    }
+
+    /// The Kubernetes API. It has no endpoints, because each pod has its own.
+    pub(crate) fn api() -> Self {
+        let https = Port { number: 443, is_udp: false };
+        let ports = vec![PortOptions { name: "https".into(), ..PortOptions::default() }];
+        Self {
+            name: API_SERVICE.into(),
+            ports: vec![(https, https.number)],
+            options: ServiceOptions { ports, ..ServiceOptions::default() },
+            address: Some(cluster_address(API_SERVICE)),
+            ..Self::default()
+        }
     }
 
     /// The name by which the port at this index refers to the pod's port.
@@ -192,7 +205,7 @@ impl Service {
         records
     }
 
-    fn variables(&self) -> Option<Vec<(String, String)>> {
+    pub(crate) fn variables(&self) -> Option<Vec<(String, String)>> {
         let address = self.address?;
         let (first, _) = self.ports.first()?;
         let url = |port: Port| format!("{}://{address}:{}", protocol(port), port.number);

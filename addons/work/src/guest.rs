@@ -4,9 +4,11 @@ use std::rc::Rc;
 
 use anyhow::Result;
 use api::{OpenWireRequest, PublishRequest, Wire, WireRole};
+use tokio::task::JoinSet;
 use tonic::Code;
 use work_runtime::{Action, Isolation, Redirect, Route};
 
+use crate::account;
 use crate::agent::Agent;
 use crate::catalog::Service;
 use crate::limits::{PROBE_LEASE_S, VWIRE_LEASE_S};
@@ -23,6 +25,8 @@ struct Firewall {
     redirects: Option<Vec<Redirect>>,
     routes: Option<Vec<Route>>,
     isolation: Option<Option<Isolation>>,
+    /// The server to which the route of the Kubernetes API leads.
+    api: Option<JoinSet<()>>,
 }
 
 pub(crate) fn vwire_id(pod: &str) -> String {
@@ -122,7 +126,10 @@ impl Firewall {
             agent.change_firewall(&pod.name, Action::Redirect(redirects.clone())).await?;
             self.redirects = Some(redirects);
         }
-        let routes = agent.routes(&pod.name, &services);
+        if let (Some(credentials), None) = (&pod.context.credentials, &self.api) {
+            self.api = Some(account::serve(agent, &pod.name, credentials).await?);
+        }
+        let routes = agent.routes(pod, &services);
         if self.routes.as_ref() != Some(&routes) {
             agent.change_firewall(&pod.name, Action::Route(routes.clone())).await?;
             self.routes = Some(routes);

@@ -9,6 +9,7 @@
 //! 6. `services` turns the `names` of all replicas into a `catalog` for DNS, cluster addresses and `node_ports`.
 
 mod access;
+mod account;
 mod agent;
 mod calls;
 mod catalog;

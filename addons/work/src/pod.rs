@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 use work_consensus::{now_ms, owner};
+use work_kube::Credentials;
 use work_model::{Key, Labels, Mode, Phase, PodStatus, Port, Template};
 use work_placement::{Exposure, Head, Life, Output, Problem, Report, Slot, Status, Step};
 
@@ -48,6 +49,8 @@ pub(crate) struct Context {
     pub(crate) subdomain: Option<String>,
     #[serde(default)]
     pub(crate) annotations: Labels,
+    #[serde(default)]
+    pub(crate) credentials: Option<Credentials>,
     /// The name of its guest, if that is not the name of the pod.
     #[serde(default)]
     pub(crate) guest: Option<String>,
@@ -109,6 +112,7 @@ pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>, starte
         hostname: template.hostname.clone().unwrap_or(hostname),
         subdomain: template.subdomain.clone(),
         annotations: template.annotations.clone(),
+        credentials: template.account.as_deref().map(Credentials::new),
         guest: matches!(workload.mode, Mode::Scheduled(..)).then(|| free_guest(agent, &slot.workload)),
         ends: workload.job().is_some(),
         failures_max: workload.job().map_or(0, |job| job.failures_max),

@@ -14,11 +14,12 @@ use work_model::{Content, Error, Key, NODE_PORTS, Port, ServiceOptions};
 use work_runtime::limits::TARGETS_MAX;
 use work_runtime::{Action, Isolation, Route};
 
+use crate::account;
 use crate::agent::{Agent, update};
 use crate::catalog::{self, Instances, Service};
 use crate::limits::{AFFINITIES_MAX, DNS_NAME_MAX, FIREWALL_CALLS_MAX, PLAN_PAUSE, RETRY, RETRY_MAX};
 use crate::names::is_selected;
-use crate::pod::Context;
+use crate::pod::{Context, Pod};
 use crate::store::digest;
 
 pub(crate) struct Services {
@@ -128,12 +129,12 @@ async fn keep_names(agent: &Agent) {
 
 impl Agent {
     /// The routes to the cluster addresses, for one pod.
-    pub(crate) fn routes(&self, pod: &str, services: &[Service]) -> Vec<Route> {
-        let mut routes = vec![];
-        let mut room = TARGETS_MAX;
+    pub(crate) fn routes(&self, pod: &Pod, services: &[Service]) -> Vec<Route> {
+        let mut routes = if pod.context.credentials.is_some() { account::routes() } else { vec![] };
+        let mut room = TARGETS_MAX - routes.len();
         for service in services {
             for mut route in service.routes() {
-                route.targets = self.services.choose(pod, service, &route.targets);
+                route.targets = self.services.choose(&pod.name, service, &route.targets);
                 let Some(rest) = room.checked_sub(route.targets.len().max(1)) else {
                     tracing::warn!(
                         "the services have more than {TARGETS_MAX} ports of endpoints: delete some"
@@ -176,8 +177,9 @@ impl Agent {
         let Some(service) = Service::new(key, content) else { return Ok(()) };
         let store = self.store.borrow();
         let others = store.versions.iter().filter(|(other, _)| *other != key);
-        let mut others = others.filter_map(|(key, version)| Service::new(key, &version.manifest.content));
-        others.find_map(|other| service.conflict(&other)).map_or(Ok(()), |text| Err(Error::Invalid(text)))
+        let others = others.filter_map(|(key, version)| Service::new(key, &version.manifest.content));
+        let conflict = others.chain([Service::api()]).find_map(|other| service.conflict(&other));
+        conflict.map_or(Ok(()), |text| Err(Error::Invalid(text)))
     }
 }
 

@@ -66,8 +66,11 @@ impl Version {
     pub(crate) fn needed_grants(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let topic = self.workload().and_then(|workload| workload.template.topic.as_deref());
         let claims = self.workload().into_iter().flat_map(|workload| workload.template.claims());
-        let imports =
-            self.imports().map(|import| import.name.as_str()).chain(claims).map(|name| (DEPLOY, name));
+        let account = self.workload().and_then(|workload| workload.template.account.as_deref());
+        // Every workload may use the default account of its namespace.
+        let account = account.filter(|account| Key::split(account).0 != "default");
+        let names = self.imports().map(|import| import.name.as_str()).chain(claims).chain(account);
+        let imports = names.map(|name| (DEPLOY, name));
         let annotations = self.workload().map(|workload| &workload.template.annotations);
         let wires = annotations.into_iter().flat_map(crate::wires::needed_grants);
         imports.chain(topic.map(|topic| (SUBSCRIBE, topic))).chain(wires)

@@ -90,6 +90,10 @@ fn check_workload(name: &str, workload: &Workload) -> Result<()> {
     check_name(name, WORKLOAD_NAME_MAX)?;
     check_labels(&workload.selector)?;
     ensure!(!name.ends_with("-etcd"), "names that end in -etcd are reserved: choose another");
+    ensure!(
+        template.account.iter().all(|account| Key::split(account).1 == Key::split(name).1),
+        "the service account must be in the workload's namespace"
+    );
     ensure!(workload.replicas <= REPLICAS_MAX, "a workload has at most {REPLICAS_MAX} replicas");
     ensure!(workload.grace_s <= GRACE_MAX_S, "the grace period is at most {GRACE_MAX_S} seconds");
     ensure!(

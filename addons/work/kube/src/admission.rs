@@ -129,18 +129,20 @@ pub(crate) fn keep_hidden(
     kept
 }
 
-/// Gives a workload that has no pull secrets of its own those of its service account.
-pub(crate) fn inherit_pull_secrets(id: &Id, object: &Value, content: &mut Content, state: &State) {
+/// Applies the settings of a workload's service account that its pods do not set themselves.
+pub(crate) fn inherit_from_account(id: &Id, object: &Value, content: &mut Content, state: &State) {
     let Content::Workload(workload) = content else { return };
     let spec = object.at(&id.resource.in_template("spec"));
     let key = id.sibling(Resource::ServiceAccount, content::account(spec)).ok();
     let account = key.and_then(|key| Some(export::object(&key, &state.objects.get(&key)?.manifest).1));
-    if let Some(account) = account.filter(|_| spec["imagePullSecrets"].is_blank()) {
+    let Some(account) = account else { return };
+    workload.template.account = content::mounted_account(id, spec, &account).unwrap_or_default();
+    if spec["imagePullSecrets"].is_blank() {
         workload.template.pull_secrets = content::pull_secrets(id, &account).unwrap_or_default();
     }
 }
 
-/// The workloads whose pull secrets change with a service account, with their new manifests. kubectl may have created
+/// The workloads that change with a service account, with their new manifests. kubectl may have created
 /// them first, because it applies files in alphabetical order.
 pub(crate) fn heirs(account: &Id, state: &State) -> Vec<(Key, Manifest)> {
     let mut heirs = Vec::new();
@@ -150,7 +152,7 @@ pub(crate) fn heirs(account: &Id, state: &State) -> Vec<(Key, Manifest)> {
         let (id, object) = export::object(key, &manifest);
         let name = content::account(object.at(&id.resource.in_template("spec")));
         if is_from_kubectl && id.namespace == account.namespace && name == account.name {
-            inherit_pull_secrets(&id, &object, &mut manifest.content, state);
+            inherit_from_account(&id, &object, &mut manifest.content, state);
             heirs.extend((manifest != stored.manifest).then(|| (key.clone(), manifest)));
         }
     }

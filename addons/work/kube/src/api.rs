@@ -8,9 +8,8 @@ use http_body_util::{BodyExt, Limited};
 use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::header::{HOST, ORIGIN};
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use sdk::{Permit, Quota};
 use serde_json::Value;
 use subtle::ConstantTimeEq;
@@ -21,7 +20,7 @@ use work_model::{Attach, Cluster, Error};
 
 use crate::http::{self, Request, Response, Result, Status};
 use crate::json::Json;
-use crate::limits::{BODY_MAX, CLIENT_TIMEOUT, CONNECTIONS_MAX, HEAD_MAX, REQUEST_TIMEOUT};
+use crate::limits::{BODY_MAX, CONNECTIONS_MAX, REQUEST_TIMEOUT};
 use crate::resource::{Id, Resource};
 use crate::store::Store;
 use crate::{attach, discovery, forward, read, unsupported};
@@ -49,9 +48,7 @@ impl<C: Cluster + 'static> Api<C> {
             let outcome = timeout(REQUEST_TIMEOUT, self.answer(request, permit.clone())).await;
             Ok::<_, Infallible>(outcome.unwrap_or_else(late).unwrap_or_else(|status| http::failure(&status)))
         });
-        let mut builder = http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(CLIENT_TIMEOUT).max_buf_size(HEAD_MAX);
-        let _closed = builder.serve_connection(TokioIo::new(stream), service).with_upgrades().await;
+        let _closed = http::server().serve_connection(TokioIo::new(stream), service).with_upgrades().await;
     }
 
     async fn answer(&self, request: hyper::Request<Incoming>, permit: Rc<Permit>) -> Result<Response> {
@@ -160,7 +157,8 @@ impl<C: Cluster + 'static> Api<C> {
     }
 }
 
-fn parse_path(path: &str) -> Option<(Id, &str)> {
+/// The objects and the subresource that a path names.
+pub(crate) fn parse_path(path: &str) -> Option<(Id, &str)> {
     Resource::ALL.into_iter().find_map(|resource| {
         let [namespace, name, subresource] = split_path(path, &resource.root(), &resource.plural())?;
         Some((Id::new(resource, namespace, name), subresource))

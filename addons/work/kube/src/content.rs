@@ -17,14 +17,13 @@ use serde_json::Value;
 use work_model::{Content, Port};
 
 pub(crate) use self::environment::escape;
-pub(crate) use self::pod::{HOSTNAME_LABEL, POD_INDEX_LABEL, POD_NAME_LABEL, account, pull_secrets};
+pub(crate) use self::pod::{HOSTNAME_LABEL, POD_INDEX_LABEL, POD_NAME_LABEL, account, mounted_account, pull_secrets};
 pub(crate) use self::service::has_node_ports;
 pub(crate) use self::workload::{ETCD_MEMBERS, EXCLUSIVE, FILES, GRACE, TOPIC};
 use crate::json::Json;
 use crate::report::Report;
 use crate::resource::{Id, Resource};
-use crate::schema;
-use crate::unsupported::ROLES;
+use crate::{rbac, schema};
 
 /// Converts a normalised object. The result is valid only if the report has no problems.
 pub(crate) fn convert(id: &Id, object: &Value, report: &mut Report) -> Content {
@@ -43,7 +42,7 @@ pub(crate) fn convert(id: &Id, object: &Value, report: &mut Report) -> Content {
         Resource::ConfigMap => data(&object["binaryData"], &object["data"], report),
         Resource::Secret => {
             let is_token = object["type"] == "kubernetes.io/service-account-token";
-            report.require(!is_token, "pods cannot call the Kubernetes API: omit the secret for the token");
+            report.require(!is_token, "a token is valid only in its own pod: omit the secret");
             data(&object["data"], &object["stringData"], report)
         }
         Resource::Node => Content::Node {
@@ -57,21 +56,19 @@ pub(crate) fn convert(id: &Id, object: &Value, report: &mut Report) -> Content {
             Content::Empty
         }
         Resource::ClusterRoleBinding | Resource::RoleBinding => {
-            // Only Kubernetes' own roles could grant anything, because stored roles have no rules.
-            let role = object.at("roleRef.name").text();
-            let is_built_in = object.at("roleRef.kind") == "ClusterRole"
-                && (role.starts_with("system:")
-                    || ["admin", "cluster-admin", "edit", "view"].contains(&role));
-            report.require(!is_built_in, format_args!("Hopmesh does not have the role {role}: {ROLES}"));
+            rbac::check_binding(object, report);
             Content::Empty
         }
-        Resource::ClusterRole
-        | Resource::ControllerRevision
+        Resource::ClusterRole | Resource::Role => {
+            rbac::check_role(object, report);
+            Content::Empty
+        }
+        Resource::ControllerRevision
+        | Resource::Endpoints
         | Resource::EndpointSlice
         | Resource::Event
         | Resource::Namespace
         | Resource::PodDisruptionBudget
-        | Resource::Role
         | Resource::ServiceAccount => Content::Empty,
     }
 }

@@ -77,6 +77,7 @@ fn defaults(id: &Id, sent: &Value) -> Value {
         | Resource::ClusterRoleBinding
         | Resource::ConfigMap
         | Resource::ControllerRevision
+        | Resource::Endpoints
         | Resource::EndpointSlice
         | Resource::Event
         | Resource::Namespace

@@ -12,12 +12,22 @@ use hyper::StatusCode;
 use hyper::body::{Body, Frame};
 use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioTimer;
 use sdk::Permit;
 use serde_json::{Value, json};
 
+use crate::limits::{CLIENT_TIMEOUT, HEAD_MAX};
 use crate::protobuf;
 
 pub(crate) const JSON: &str = "application/json";
+
+/// A server that limits the size and the time of a request's head.
+pub(crate) fn server() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(CLIENT_TIMEOUT).max_buf_size(HEAD_MAX);
+    builder
+}
 
 pub(crate) struct Request {
     pub(crate) head: Parts,

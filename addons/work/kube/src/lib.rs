@@ -5,6 +5,7 @@
 //!      ├─ read, table ◀── store ◀── view, export ◀── Cluster::state
 //!      ├─ write ─▶ protobuf, patch ─▶ defaults ─▶ schema, content ─▶ admission, history ─▶ Cluster::put
 //!      └─ attach, forward ◀─▶ Cluster::attach
+//! pod_api ─▶ credentials, rbac ─▶ discovery, read
 //! ```
 //!
 //! All persistent state is in the manifests, so every node gives the same answers. Only resource versions are
@@ -14,6 +15,7 @@ mod admission;
 mod api;
 mod attach;
 mod content;
+mod credentials;
 mod defaults;
 mod discovery;
 mod export;
@@ -25,7 +27,9 @@ mod http;
 mod json;
 mod limits;
 mod patch;
+mod pod_api;
 mod protobuf;
+mod rbac;
 mod read;
 mod report;
 mod resource;
@@ -44,7 +48,9 @@ use serde_json::json;
 use tokio::net::TcpListener;
 use work_model::Cluster;
 
+pub use crate::credentials::Credentials;
 pub use crate::history::with_history;
+pub use crate::pod_api::PodApi;
 
 /// Answers requests whose path starts with `secret`, for ever. `listener` must be on the loopback interface.
 pub async fn serve(cluster: Rc<impl Cluster + 'static>, listener: TcpListener, secret: String) {

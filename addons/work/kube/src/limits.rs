@@ -4,6 +4,10 @@ use std::time::Duration;
 
 /// Open connections. Each watch, log and command needs one.
 pub(crate) const CONNECTIONS_MAX: usize = 128;
+/// Open connections of one pod. A program that watches every kind needs about 30.
+pub(crate) const POD_CONNECTIONS_MAX: usize = 48;
+/// Time between two connections of one pod, and between two of its requests. The agent's work is outside the offer.
+pub(crate) const POD_PAUSE: Duration = Duration::from_millis(20);
 /// Bytes in the head of a request, which includes the command line of `kubectl exec`.
 pub(crate) const HEAD_MAX: usize = 64 << 10;
 /// Bytes in a request body or WebSocket message. No manifest is larger.

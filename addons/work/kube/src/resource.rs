@@ -25,6 +25,7 @@ pub(crate) enum Resource {
     CronJob,
     DaemonSet,
     Deployment,
+    Endpoints,
     EndpointSlice,
     Event,
     Job,
@@ -45,7 +46,7 @@ pub(crate) enum Resource {
 }
 
 impl Resource {
-    pub(crate) const ALL: [Self; 24] = [
+    pub(crate) const ALL: [Self; 25] = [
         Self::ClusterRole,
         Self::ClusterRoleBinding,
         Self::ConfigMap,
@@ -53,6 +54,7 @@ impl Resource {
         Self::CronJob,
         Self::DaemonSet,
         Self::Deployment,
+        Self::Endpoints,
         Self::EndpointSlice,
         Self::Event,
         Self::Job,
@@ -82,6 +84,7 @@ impl Resource {
             Self::CronJob => ("batch", Some("cj"), Some(Kind::Workload)),
             Self::DaemonSet => ("apps", Some("ds"), Some(Kind::Workload)),
             Self::Deployment => ("apps", Some("deploy"), Some(Kind::Workload)),
+            Self::Endpoints => ("", Some("ep"), None),
             Self::EndpointSlice => ("discovery.k8s.io", None, None),
             Self::Event => ("", Some("ev"), None),
             Self::Job => ("batch", None, Some(Kind::Workload)),
@@ -167,7 +170,9 @@ impl Id {
 
     pub(crate) fn key(&self) -> Result<Key> {
         let (.., stored_as) = self.resource.definition();
-        let kind = stored_as.ok_or_else(|| Status::unsupported(format!("{self} is read-only")))?;
+        let is_endpoints = matches!(self.resource, Resource::Endpoints | Resource::EndpointSlice);
+        let advice = if is_endpoints { ": use a Service with a selector, or of the type ExternalName" } else { "" };
+        let kind = stored_as.ok_or_else(|| Status::unsupported(format!("{self} is read-only{advice}")))?;
         let name = match self.namespace.as_str() {
             "" | DEFAULT_NAMESPACE => self.name.clone(),
             namespace => format!("{}{SEPARATOR}{namespace}", self.name),

@@ -49,6 +49,10 @@ fn cells(resource: Resource, entry: Option<&Entry>) -> Vec<(&'static str, String
         Resource::PodDisruptionBudget => {
             fields(&[("Min available", "spec.minAvailable"), ("Max unavailable", "spec.maxUnavailable")])
         }
+        Resource::Endpoints => {
+            let ready = object["subsets"].items().iter().flat_map(|subset| subset["addresses"].items());
+            vec![("Endpoints", join(ready.map(|address| print(&address["ip"]))))]
+        }
         Resource::EndpointSlice => {
             vec![("Ports", each("ports", "port")), ("Endpoints", each("endpoints", "addresses"))]
         }

@@ -13,8 +13,6 @@ pub(crate) struct Unsupported {
 
 const INGRESS: &str = "use the Service's name on the mesh, a NodePort, or `hopmesh share`";
 const SCALER: &str = "set spec.replicas, or use `kubectl scale`";
-pub(crate) const ROLES: &str = "pods cannot call the Kubernetes API, so omit roles and their bindings (in most charts, rbac.create=false); \
-                     `hopmesh policy edit` sets the rights of machines";
 pub(crate) const POLICY: &str = "write rules for work:NAME with `hopmesh policy edit` instead";
 const STORAGE: &str = "a PersistentVolumeClaim alone gets a directory on a machine";
 const QUOTA: &str = "set resources on the containers, and limit machines with `hopmesh work offer`";
@@ -22,8 +20,7 @@ const OPERATOR: &str = "operators cannot run here, so deploy the workloads that 
 const ADMISSION: &str = "apis/admissionregistration.k8s.io/v1";
 const NETWORKING: &str = "apis/networking.k8s.io/v1";
 
-pub(crate) static KINDS: [Unsupported; 15] = [
-    namespaced("api/v1", "Endpoints", "use a Service with a selector, or of the type ExternalName"),
+pub(crate) static KINDS: [Unsupported; 14] = [
     namespaced("api/v1", "LimitRange", QUOTA),
     global("api/v1", "PersistentVolume", STORAGE),
     namespaced("api/v1", "ResourceQuota", QUOTA),
@@ -56,8 +53,8 @@ pub(crate) fn alternative(path: &str) -> &'static str {
         "hostPath" | "nfs" | "csi" | "ephemeral" => "use a PersistentVolumeClaim or an emptyDir",
         "hostPort" | "hostNetwork" | "externalIPs" | "loadBalancerIP" => INGRESS,
         "privileged" | "hostPID" | "hostIPC" => "run such a program as a service of the machine",
-        "serviceAccountToken" => "pods cannot call the Kubernetes API",
-        "rules" | "aggregationRule" => ROLES,
+        "serviceAccountToken" => "use automountServiceAccountToken",
+        "aggregationRule" => "list the rules in the role",
         "from" => POLICY,
         _ => "see `kubectl explain`",
     }

@@ -1,5 +1,6 @@
 //! Shows the state of the cluster as Kubernetes objects, with their status.
 
+mod endpoints;
 mod job;
 mod pod;
 mod workload;
@@ -8,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use json_patch::merge;
 use serde_json::{Value, json};
-use work_model::{Content, Key, Kind, Labels, Machine, Object, Phase, Replica, State, cluster_address};
+use work_model::{Content, Key, Kind, Labels, Machine, Object, Replica, State, cluster_address};
 
 pub(crate) use self::pod::reason;
 pub(crate) use self::workload::{REVISION, mark_stalled, progress_deadline_s};
@@ -94,7 +95,7 @@ pub(crate) fn entries(state: &State) -> BTreeMap<Id, Entry> {
     }
     let pods: Vec<_> = entries.iter().chain(&derived).filter(|entry| entry.replica.is_some()).collect();
     let services = entries.iter().filter(|entry| entry.id.resource == Resource::Service);
-    let mut implied: Vec<_> = services.map(|service| endpoints(service, &pods)).collect();
+    let mut implied: Vec<_> = services.flat_map(|service| endpoints::derive(service, &pods)).collect();
     implied.extend(pods.into_iter().filter_map(pod::event));
     let namespaces: BTreeSet<_> = entries.iter().map(namespace).chain([DEFAULT_NAMESPACE]).collect();
     for name in namespaces.into_iter().filter(|name| !name.is_empty()) {
@@ -142,34 +143,6 @@ fn stored(key: &Key, object: &Object, state: &State) -> Entry {
         declared.set("status.phase", if machine.is_some() { "Bound" } else { "Pending" });
     }
     Entry::new(id, declared, (object.uid, 0), object.created_unix)
-}
-
-fn endpoints(service: &Entry, pods: &[&Entry]) -> Entry {
-    let spec = &service.object["spec"];
-    let is_selected = |pod: &&Entry| {
-        let has = |(key, value): (&String, &Value)| pod.object.at("metadata.labels")[key] == *value;
-        pod.id.namespace == service.id.namespace
-            && !spec["selector"].is_blank()
-            && spec["selector"].fields().all(has)
-    };
-    let selected: Vec<_> = pods.iter().copied().filter(is_selected).collect();
-    let counts =
-        |replica: &&Replica| replica.phase == Phase::Ready || spec["publishNotReadyAddresses"] == true;
-    let ready = selected.iter().filter_map(|pod| pod.replica.as_ref()).filter(counts);
-    let addresses = ready.flat_map(|replica| &replica.addresses).filter(|address| address.is_ipv4());
-    let port = |port: &Value| {
-        let containers = selected.iter().flat_map(|pod| pod.object.at("spec.containers").items());
-        let named =
-            containers.flat_map(|one| one["ports"].items()).find(|one| one["name"] == port["targetPort"]);
-        let number = named.map_or(&port["targetPort"], |named| &named["containerPort"]).integer();
-        json!({"name": port["name"].text(), "port": number, "protocol": port["protocol"]})
-    };
-    let slice = json!({
-        "metadata": {"labels": {"kubernetes.io/service-name": service.id.name}}, "addressType": "IPv4",
-        "endpoints": addresses.map(|address| json!({"addresses": [address]})).collect::<Value>(),
-        "ports": spec["ports"].items().iter().map(port).collect::<Value>(),
-    });
-    service.derive(Resource::EndpointSlice, slice)
 }
 
 fn node(machine: &Machine, state: &State) -> Entry {

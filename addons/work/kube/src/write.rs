@@ -185,7 +185,7 @@ impl<C: Cluster> Api<C> {
         if let Some(previous) = previous {
             content = admission::keep_hidden(key, previous, &object, content, report);
         }
-        admission::inherit_pull_secrets(id, &object, &mut content, &state);
+        admission::inherit_from_account(id, &object, &mut content, &state);
         if let Some(previous) = previous {
             admission::check_immutable(id, previous, shown, &content, report);
         }

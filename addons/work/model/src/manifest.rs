@@ -41,7 +41,7 @@ pub enum Kind {
     Budget,
     /// [`Content::Policy`], or [`Content::Empty`] if it restricts nothing.
     Policy,
-    /// [`Content::Empty`]: a Kubernetes role without rules.
+    /// [`Content::Empty`]: a Kubernetes role. Its rules are in [`Manifest::kubernetes`].
     Role,
     /// [`Content::Empty`]: the binding of such a role.
     RoleBinding,
@@ -130,6 +130,8 @@ pub struct ServiceOptions {
 
 /// The DNS domain of services, as in Kubernetes.
 pub const CLUSTER_DOMAIN: &str = "cluster.local";
+/// The [`Key::name`] under which replicas reach the Kubernetes API.
+pub const API_SERVICE: &str = "kubernetes";
 /// The prefix of all cluster addresses, and its length. It is reserved (RFC 1112), so no mesh or subnet uses it.
 pub const CLUSTER_RANGE: (Ipv4Addr, u32) = (Ipv4Addr::new(240, 0, 0, 0), 5);
 /// The values of [`PortOptions::node_port`], as in Kubernetes. A deployer cannot take the ports of a machine's own servers.

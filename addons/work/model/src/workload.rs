@@ -73,6 +73,9 @@ pub struct Template {
     /// Secrets with logins for registries, in the key `.dockerconfigjson` or `.dockercfg`. They may be missing.
     #[serde(skip_serializing_if = "is_default")]
     pub pull_secrets: Vec<Key>,
+    /// The [`Key::name`] of the service account with whose roles the replicas read the Kubernetes API.
+    #[serde(skip_serializing_if = "is_default")]
+    pub account: Option<String>,
     /// Time between the request to stop and SIGKILL. The default is 10 s.
     #[serde(skip_serializing_if = "is_default")]
     pub stop_grace_s: Option<u32>,

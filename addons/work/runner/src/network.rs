@@ -1,7 +1,7 @@
 //! The network namespace of a pod. A bind mount keeps it alive.
 
 use std::fs::{self, File};
-use std::net::{IpAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddrV4, TcpListener};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,7 @@ use rustix::thread::UnshareFlags;
 use tokio::task::spawn_blocking;
 use work_model::{CLUSTER_RANGE, Port};
 use work_runtime::limits::TARGETS_MAX;
-use work_runtime::{Isolation, Link, Redirect, Route};
+use work_runtime::{API_ADDRESS, Isolation, Link, Redirect, Route};
 
 use crate::name::Name;
 
@@ -57,6 +57,12 @@ fn create(path: &Path) -> Result<()> {
     }
     File::create(path)?;
     Ok(mount_bind("/proc/thread-self/ns/net", path)?)
+}
+
+pub(crate) fn listen(name: &Name) -> Result<OwnedFd> {
+    let bind = || Ok(TcpListener::bind(API_ADDRESS)?.into());
+    nsm_helper::inside(&File::open(name.path(NAMESPACE))?, bind)
+        .with_context(|| format!("the Kubernetes API needs {API_ADDRESS} in the replica"))
 }
 
 pub(crate) fn remove(name: &Name) {

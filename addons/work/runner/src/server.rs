@@ -1,6 +1,6 @@
 //! Answers requests. The permissions of the socket decide who may send them.
 
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -79,16 +79,14 @@ async fn act(pods: &Rc<Pods>, name: &Name, action: Action, stream: UnixStream) -
     let done = match action {
         Action::Connect(link) => {
             let _locked = pods.lock(name).await;
-            let stream = DescriptorStream::new(stream, 0);
             let connected = async {
                 pods.add(name)?;
                 probe::record_address(name, &link)?;
-                stream.descriptors().send(network::connect(name, link).await?);
-                Ok(())
+                network::connect(name, link).await
             };
-            let connected = connected.await;
-            return reply(stream, connected).await;
+            return reply_with_descriptor(stream, connected.await).await;
         }
+        Action::Listen => return reply_with_descriptor(stream, network::listen(name)).await,
         Action::Attach(request) => return attach(pods, name, request, stream).await,
         Action::Start(pod) => pods.start_pod(name, pod).await,
         Action::Context(context) => pods.set_context(name, context),
@@ -138,6 +136,12 @@ async fn attach(pods: &Pods, name: &Name, request: Attach, mut stream: UnixStrea
     };
     reply(&mut stream, Ok(())).await?;
     attach::relay(pods, &task, request, Client::new(stream)).await
+}
+
+async fn reply_with_descriptor(stream: UnixStream, result: Result<OwnedFd>) -> Result<()> {
+    let stream = DescriptorStream::new(stream, 0);
+    let sent = result.map(|descriptor| stream.descriptors().send(descriptor));
+    reply(stream, sent.map(drop)).await
 }
 
 async fn reply<T: Serialize>(mut stream: impl AsyncWrite + Unpin, result: Result<T>) -> Result<()> {

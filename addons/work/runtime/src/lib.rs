@@ -15,8 +15,11 @@ use api::DescriptorStream;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::net::UnixStream;
+use tokio::net::{TcpListener, UnixStream};
 use work_model::{Attach, Container, Offer, Pod, PodStatus, Port, Pull, Stream};
+
+/// The socket of the Kubernetes API in a pod. Servers and the kernel's ephemeral ports normally lie below it.
+pub const API_ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 64_439);
 
 const SOCKET: &str = "/run/hopmesh-work-runner.socket";
 /// Time for a request. Pulling an image takes longest.
@@ -57,6 +60,15 @@ impl Runner {
     pub async fn connect(&self, pod: &str, link: Link) -> Result<OwnedFd> {
         let ((), stream) = self.open(Request::Pod(pod.into(), Action::Connect(link))).await?;
         stream.descriptors().take(0).context("the runner has returned no device")
+    }
+
+    /// Returns a socket that listens at [`API_ADDRESS`] in the network namespace of a connected pod.
+    pub async fn listen(&self, pod: &str) -> Result<TcpListener> {
+        let ((), stream) = self.open(Request::Pod(pod.into(), Action::Listen)).await?;
+        let socket = stream.descriptors().take(0).context("the runner has returned no socket")?;
+        let listener = std::net::TcpListener::from(socket);
+        listener.set_nonblocking(true)?;
+        Ok(listener.try_into()?)
     }
 
     /// Reads the log, or runs a command.
@@ -162,6 +174,8 @@ pub enum Request {
 pub enum Action {
     /// See [`Runner::connect`].
     Connect(Link),
+    /// See [`Runner::listen`].
+    Listen,
     /// Starts the processes, and replaces any earlier ones. Returns after the first attempt, which may pull an image.
     /// If that fails, [`PodStatus::problem`] has the reason, and the runner retries. It does not wait for init containers.
     Start(Pod),

@@ -17,7 +17,7 @@ use crate::agent::Agent;
 use crate::images::Digests;
 use crate::limits::{DAEMON_TIMEOUT, SUBSCRIBED_AFTER, WITHDRAWAL_GRACE};
 use crate::program::Program;
-use crate::{guest, imports, jobs, wires};
+use crate::{account, guest, imports, jobs, wires};
 
 /// What a step tells the replica's task.
 pub(super) enum Event {
@@ -201,6 +201,9 @@ impl Steps {
         ];
         container.environment.extend(identity.map(|(name, value)| (name.into(), value)));
         imports::add_facts(container, |fact| self.fact(fact, vwire));
+        if let Some(credentials) = &self.pod.context.credentials {
+            account::mount(container, credentials);
+        }
         imports::expand(container)
     }
 

@@ -50,6 +50,7 @@ impl<'a> Pod<'a> {
             subdomain: self.spec["subdomain"].word().map(str::to_owned),
             resolver: self.resolver(report),
             pull_secrets: report.take(pull_secrets(self.id, self.spec)).unwrap_or_default(),
+            account: report.take(mounted_account(self.id, self.spec, &Value::Null)).flatten(),
             stop_grace_s: Some(grace_s.unwrap_or(STOP_GRACE_DEFAULT_S)),
             has_service_links: self.spec["enableServiceLinks"] != false,
             ..Template::default()
@@ -142,6 +143,13 @@ impl<'a> Pod<'a> {
 /// The name of a pod's service account.
 pub(crate) fn account(spec: &Value) -> &str {
     spec["serviceAccountName"].word().or(spec["serviceAccount"].word()).unwrap_or("default")
+}
+
+/// [`Template::account`] for a pod's specification. The pod's choice overrides that of the `stored` service account.
+pub(crate) fn mounted_account(id: &Id, spec: &Value, stored: &Value) -> Result<Option<String>> {
+    let choice = [spec, stored].into_iter().find_map(|holder| holder["automountServiceAccountToken"].as_bool());
+    let key = id.sibling(Resource::ServiceAccount, account(spec))?;
+    Ok(choice.unwrap_or(true).then_some(key.name))
 }
 
 /// The `imagePullSecrets` of a pod's specification, or of a service account.

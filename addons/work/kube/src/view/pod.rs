@@ -32,6 +32,8 @@ pub(super) fn derive(owner: &Entry, uid: u64, template: &Value, replica: &Replic
     if workload.resource == Resource::StatefulSet {
         let labels = json!({POD_NAME_LABEL: name, POD_INDEX_LABEL: replica.ordinal.to_string()});
         merge(&mut object, &json!({"metadata": {"labels": labels}}));
+        object.set("spec.hostname", name.as_str());
+        object.set("spec.subdomain", owner.object.at("spec.serviceName").word());
     }
     let id = Id::new(Resource::Pod, &workload.namespace, &name);
     let mut entry = Entry::new(id, object, (0, 0), replica.started_unix.max(owner.created_unix));
