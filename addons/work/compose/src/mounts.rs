@@ -249,6 +249,7 @@ fn add_file(container: &mut Container, target: &Path, content: &[u8], mode: Opti
         FILES_BYTES_MAX >> 20
     );
     container.files.insert(target.into(), encoded);
-    container.modes.extend(mode.map(|mode| (target.into(), mode)));
+    // Entry points such as that of PostgreSQL source a script unless it is executable.
+    container.modes.insert(target.into(), mode.unwrap_or(0o444));
     Ok(())
 }

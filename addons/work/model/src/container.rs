@@ -120,7 +120,7 @@ pub struct Volume {
     /// Whether a volume that is not persistent is kept in memory.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_memory: bool,
-    /// Whether a new volume starts with the files that the image has at its path, as in Docker.
+    /// Whether an empty volume gets the files that the image has at its path, as in Docker.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_seeded: bool,
 }

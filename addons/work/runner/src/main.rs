@@ -23,6 +23,7 @@ mod podman;
 mod pods;
 mod probe;
 mod registry;
+mod rootfs;
 mod runtime;
 mod resolver;
 mod sandbox;

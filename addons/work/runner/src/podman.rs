@@ -21,8 +21,9 @@ use crate::launch::NOT_FOUND;
 use crate::libpod::{SILENT, attach, call, call_slow, connect};
 use crate::limits::{CALL_TIMEOUT, EXIT_CODE_S, KILLED, PROGRESS_INTERVAL};
 use crate::name::{PODS, SLICE};
+use crate::rootfs::Rootfs;
 use crate::runtime::{Runtime, State, wait, wait_at_most};
-use crate::specification::specification;
+use crate::specification::{replacements, specification};
 use crate::stream::{Client, Outbound};
 use crate::task::Task;
 use crate::{images, offer, vetting, volumes};
@@ -42,6 +43,7 @@ impl Runtime for Podman {
         vetting::image(&image, offer::require_room(&task.name.network)?)?;
         crate::seed::seed(task, &image).await?;
         volumes::prepare(task).await?;
+        replacements(task).try_for_each(|(path, text)| task.add_file(path, text.as_bytes()))?;
         call("POST", "containers/create", specification(task, &image)?).await?;
         let started = start_created(task).await;
         if started.is_err() {
@@ -207,6 +209,7 @@ async fn start_created(task: &Task) -> Result<()> {
     let created = call("GET", &format!("containers/{}/json", task.id()), Null).await?.context(GONE)?;
     vetting::container(&created)?;
     record_directories(task, &created)?;
+    Rootfs::mount(task).await?.create_directory(task.container.directory.as_deref().unwrap_or("/"))?;
     call("POST", &format!("containers/{}/start", task.id()), Null).await?.context(GONE).map(drop)
 }
 

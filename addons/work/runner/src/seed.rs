@@ -1,11 +1,11 @@
-//! Gives a new volume the files that the image has at its path, as Docker does.
+//! Gives an empty volume the files that the image has at its path, as Docker does.
 
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use rustix::fs::{CWD, Mode, OFlags, RenameFlags, ResolveFlags, openat2, renameat_with};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -14,30 +14,29 @@ use crate::libpod::call;
 use crate::limits::FREE_SPACE_INTERVAL;
 use crate::offer::{self, FreeSpace};
 use crate::podman::remove;
+use crate::rootfs::Rootfs;
 use crate::specification::specification;
 use crate::task::Task;
 use crate::{name, volumes};
 
-/// Creates the volumes of a container that are seeded and do not exist yet. `image` is podman's description of it.
+/// Fills the volumes of a container that are seeded and still empty. `image` is podman's description of it.
 pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
     let is_new = |(_, volume, top): &(&str, &work_model::Volume, std::path::PathBuf)| {
         volume.is_seeded
             && volume.sub_path.is_none()
             && volumes::stored(&task.name, volume).is_some()
-            && !top.exists()
+            && is_empty(top)
     };
     let new: Vec<_> = volumes::sources(task).filter(is_new).collect();
     if new.is_empty() {
         return Ok(());
     }
-    // This container never starts, so nothing changes its files. They have the IDs of its user namespace.
+    // This container never starts, so nothing changes its files.
     let mut unmounted = specification(task, image)?;
     unmounted["mounts"] = json!([]);
     call("POST", "containers/create", unmounted).await?;
     let copied = async {
-        let root = call("POST", &format!("containers/{}/mount", task.id()), Value::Null).await?;
-        let root =
-            File::open(root.as_ref().and_then(Value::as_str).context("podman cannot mount the image")?)?;
+        let root = Rootfs::mount(task).await?;
         // The offer's measurement stops only running replicas, and each volume can be a copy of the whole image.
         let room = offer::require_room(&task.name.network)?;
         let free = FreeSpace::now();
@@ -52,18 +51,11 @@ pub(crate) async fn seed(task: &Task, image: &Value) -> Result<()> {
 }
 
 /// Copies to a place that no pod sees, because another pod of the same claim could put links in the way.
-async fn copy(root: &File, path: &str, top: &Path, container: &str, fits: impl Fn() -> bool) -> Result<()> {
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let source = match openat2(
-        root,
-        path,
-        flags,
-        Mode::empty(),
-        ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS,
-    ) {
-        Err(rustix::io::Errno::NOENT | rustix::io::Errno::NOTDIR) => return Ok(()),
-        source => File::from(source?),
-    };
+async fn copy(root: &Rootfs, path: &str, top: &Path, container: &str, fits: impl Fn() -> bool) -> Result<()> {
+    let Some(source) = root.directory(path.as_ref())? else { return Ok(()) };
+    if top.exists() && is_empty(&volumes::reopened(&source)) {
+        return Ok(());
+    }
     let partial = top.with_file_name(format!(".{container}"));
     name::remove(partial.clone()).await?;
     DirBuilder::new().recursive(true).mode(0o700).create(&partial)?;
@@ -80,9 +72,25 @@ async fn copy(root: &File, path: &str, top: &Path, container: &str, fits: impl F
     if is_copied {
         let copy = File::open(&partial)?;
         tokio::task::spawn_blocking(|| rustix::fs::syncfs(copy)).await??;
-        let _another_pod_was_first = renameat_with(CWD, &partial, CWD, top, RenameFlags::NOREPLACE);
+        publish(&partial, top)?;
     }
     name::remove(partial).await?;
     ensure!(is_copied, "it does not fit: raise `work offer --disk`, or free the disk");
     Ok(())
+}
+
+/// Moves the copy into the volume, and replaces nothing. Another pod may already have mounted the empty volume.
+fn publish(partial: &Path, top: &Path) -> Result<()> {
+    let rename = |from: &Path, to: &Path| renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE);
+    if rename(partial, top).is_err() && is_empty(top) {
+        for entry in partial.read_dir()? {
+            let entry = entry?;
+            let _another_pod_was_first = rename(&entry.path(), &top.join(entry.file_name()));
+        }
+    }
+    Ok(())
+}
+
+fn is_empty(directory: &Path) -> bool {
+    directory.read_dir().into_iter().flatten().next().is_none()
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
-use work_model::{Input, Security};
+use work_model::{Container, Input, Security};
 use work_runtime::check::CAPABILITIES;
 use work_runtime::limits::IDS;
 
@@ -42,6 +42,7 @@ pub(crate) fn specification(task: &Task, image: &Value) -> Result<Value> {
         "env": container.environment,
         "httpproxy": false,
         "mounts": mounts(task),
+        "image_volume_mode": if hides_a_volume(container, image) { "ignore" } else { "anonymous" },
         "stdin": container.input != Input::Closed,
         "terminal": container.has_terminal,
         "user": user(security, image["Config"]["User"].as_str().unwrap_or_default())?,
@@ -63,6 +64,8 @@ pub(crate) fn specification(task: &Task, image: &Value) -> Result<Value> {
             "memory": (memory > 0).then(|| json!({"limit": memory, "swap": memory})),
             "cpu": (cpu > 0).then(|| json!({"quota": cpu * 100, "period": 100_000})),
             "pids": {"limit": TASKS_MAX},
+            // podman omits this rule in a user namespace. crun then allows null, zero and the terminals again.
+            "devices": [{"allow": false, "access": "rwm"}],
         },
         "r_limits": [rlimit("fsize", limits.file_bytes), rlimit("nofile", limits.open_files), rlimit("nproc", processes)],
         "stop_timeout": grace.as_secs(),
@@ -70,6 +73,21 @@ pub(crate) fn specification(task: &Task, image: &Value) -> Result<Value> {
         "annotations": {"org.systemd.property.TimeoutStopUSec": format!("uint64 {}", grace.as_micros())},
         "log_configuration": {"driver": "journald", "options": {"tag": task.tag()}},
     }))
+}
+
+/// Read-only files, with their contents, that replace podman's. Those are writable, and could fill the machine's /run.
+pub(crate) fn replacements(task: &Task) -> impl Iterator<Item = (&'static str, String)> {
+    let files = [("/etc/hostname", format!("{}\n", task.hostname())), ("/run/.containerenv", String::new())];
+    files.into_iter().filter(|(path, _)| !task.container.volumes.contains_key(*path))
+}
+
+/// Whether the image declares a volume inside one of the container's. Its data would end with the container.
+fn hides_a_volume(container: &Container, image: &Value) -> bool {
+    let mut declared = image["Config"]["Volumes"].as_object().into_iter().flat_map(|all| all.keys());
+    declared.any(|path| {
+        let is_mounted = |path: &Path| container.volumes.keys().any(|own| path == Path::new(own));
+        !is_mounted(path.as_ref()) && Path::new(path).ancestors().any(is_mounted)
+    })
 }
 
 fn mounts(task: &Task) -> Vec<Value> {
@@ -84,6 +102,7 @@ fn mounts(task: &Task) -> Vec<Value> {
     let files = container.files.keys().map(String::as_str).chain(["/etc/resolv.conf", "/etc/hosts"]);
     let mut paths: BTreeSet<_> = files.filter(|path| !is_included(path)).collect();
     paths.extend(container.directories.iter().map(String::as_str));
+    paths.extend(replacements(task).map(|(path, _)| -> &str { path }));
     let mut mounts: Vec<_> =
         paths.into_iter().map(|path| bind(task.file(path).as_ref(), path, "ro")).collect();
     for (path, volume, source) in volumes::sources(task) {

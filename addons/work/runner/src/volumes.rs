@@ -70,7 +70,9 @@ pub(crate) async fn prepare(task: &Task) -> Result<()> {
         if task.container.image.is_some() {
             give_to_image(&top).await?;
         }
-        if let Some(group) = task.container.security.volume_group {
+        // A backup must not change the modes of a running database's files.
+        let only_reads_claim = volume.is_read_only && volume.claim.is_some();
+        if let Some(group) = task.container.security.volume_group.filter(|_| !only_reads_claim) {
             let top = top.clone();
             spawn_blocking(move || share(&open_name(&top)?, ROOT + group, 0)).await??;
         }

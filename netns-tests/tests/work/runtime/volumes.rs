@@ -7,6 +7,8 @@ use super::life::{await_status, start_pod};
 use super::{IDLE, IMAGE, PATIENCE, act, await_problem, call, container, exec, finish, with_machine};
 
 const BOX: Option<&str> = Some("localhost/box");
+/// An image with a device node, and with a volume below `/db`.
+const ODD: Option<&str> = Some("localhost/odd");
 /// Starts a registry that needs the login `ada:secret`.
 const REGISTRY: &str = r#"set -e; cd /root
 python3 -W ignore -c 'import crypt; print("ada:" + crypt.crypt("secret", "$2b$04$" + "." * 22))' >logins
@@ -29,6 +31,8 @@ fn images_get_their_volumes_and_rights_and_leave_no_dead_containers() {
         tags_resolve_to_the_digest_of_their_index(ada);
         claims_are_shared_and_links_are_refused(ada, BOX);
         an_image_gives_no_orders_to_the_runtime(ada);
+        an_image_reaches_no_device_or_file_of_the_machine(ada);
+        a_claim_gets_and_keeps_the_files_of_an_image(ada);
         the_security_settings_apply(ada);
 
         ada.shell("podman create --name mine localhost/box true");
@@ -118,6 +122,41 @@ fn an_image_gives_no_orders_to_the_runtime(ada: &Booted) {
     await_problem(ada, "its image has an annotation run.oci.*");
     act(ada, "web-0", json!("kill")).unwrap();
     ada.shell("podman rmi localhost/box; podman load --input /root/box.tar");
+}
+
+fn an_image_reaches_no_device_or_file_of_the_machine(ada: &Booted) {
+    ada.shell(
+        "set -e; cp -a /root/image /root/odd; cd /root/odd; mknod -m 666 device c 1 5; mkdir -p db/data; echo seed >db/first
+        tar c . | podman import --change 'VOLUME /db/data' - localhost/odd",
+    );
+    let mut main = container(ODD, IDLE);
+    main["directory"] = "/not/in/image".into();
+    start_pod(ada, "web-0", json!({"containers": [main]}));
+    let script = "for file in /device /etc/hostname /run/.containerenv /dev/null $PWD/new; do
+        (echo >$file) 2>/dev/null && echo $file; done; cat /etc/hostname";
+    assert_eq!(finish(exec(ada, script, false)).0, "/dev/null\n/not/in/image/new\nweb-0\n");
+    act(ada, "web-0", json!("kill")).unwrap();
+
+    main["files"] = json!({});
+    main["volumes"] = json!({"/etc/": {"name": "links", "is_persistent": false}});
+    assert!(call(ada, json!({"check": [main]})).unwrap_err().contains("cannot replace /etc"));
+}
+
+fn a_claim_gets_and_keeps_the_files_of_an_image(ada: &Booted) {
+    let run = |image, is_backup: bool, script| {
+        let mut main = container(image, IDLE);
+        main["volumes"] = json!({
+            "/db": {"name": "", "is_persistent": false, "claim": "db", "is_seeded": true, "is_read_only": is_backup},
+        });
+        main["security"] = json!({"volume_group": is_backup.then_some(7)});
+        start_pod(ada, "web-0", json!({"containers": [main]}));
+        let (output, _) = finish(exec(ada, script, false));
+        act(ada, "web-0", json!("kill")).unwrap();
+        output
+    };
+    assert_eq!(run(BOX, false, "ls /db"), "");
+    assert_eq!(run(ODD, false, "cat /db/first; umask 77; touch /db/data/table"), "seed\n");
+    assert_eq!(run(ODD, true, "stat -c '%a %g' /db/data/table"), "600 0\n");
 }
 
 fn the_security_settings_apply(ada: &Booted) {
