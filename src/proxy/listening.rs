@@ -104,8 +104,7 @@ impl Thread {
         common: &Arc<Common>,
     ) -> io::Result<[Arc<Task>; 2]> {
         let (listener, socket) = stack.forwarded()?;
-        let upstream =
-            |protocol| Arc::new(Upstream::new(protocol, destination.clone(), common.clone()));
+        let upstream = |protocol| Arc::new(Upstream::new(protocol, destination.clone(), common.clone()));
         Ok([
             self.spawn(TcpListener::Stack(listener), |socket| tcp::serve(socket, upstream(Protocol::Tcp))),
             self.spawn(UdpSocket::Stack(socket), |socket| {

@@ -139,7 +139,9 @@ impl Client {
 
     /// Sends a datagram to the target. Returns `false` if the association was removed, or must end.
     async fn send_to_target(&self, target: &Datagrams, datagram: Option<Waiting>) -> bool {
-        let Some((datagram, _share)) = datagram.filter(|_| self.upstream.still_permits(self.flow)) else { return false };
+        let Some((datagram, _share)) = datagram.filter(|_| self.upstream.still_permits(self.flow)) else {
+            return false;
+        };
         // The error reports that an earlier datagram was rejected (ICMP port unreachable), and this one was not sent.
         // Send it again; on other errors it is lost.
         if target.send(&datagram).await.is_err_and(|error| is_rejection(&error)) {

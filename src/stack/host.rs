@@ -5,7 +5,9 @@ use std::net::IpAddr;
 
 use anyhow::Result;
 use ipnet::IpNet;
-use platform::host::{Host, HostError, HostState, HostStatus, Journal, KillSwitch, Routing, async_trait, everything};
+use platform::host::{
+    Host, HostError, HostState, HostStatus, Journal, KillSwitch, Routing, async_trait, everything,
+};
 use wire::record::AdvertisedRoute;
 
 use super::Stack;

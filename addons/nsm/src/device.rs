@@ -168,7 +168,8 @@ impl Devices {
         let node = self.node.client()?;
         let descriptor = device.map(|device| node.send_descriptor(device));
         let id = end.vwire.id.clone();
-        let request = AttachWireRequest { id, descriptor, context: state.encode_to_vec(), ..Default::default() };
+        let request =
+            AttachWireRequest { id, descriptor, context: state.encode_to_vec(), ..Default::default() };
         Ok(node.wires().attach(request).await?.into_inner())
     }
 }

@@ -23,8 +23,10 @@ pub(crate) const OFFER: &str = "offer";
 /// The name on which a node needs [`DEPLOY`] to change this object. The settings of a machine affect all
 /// workloads, and a role can reveal all secrets.
 pub(crate) fn scope(key: &Key) -> &str {
-    let is_global =
-        matches!(key.kind, Kind::Node | Kind::Role | Kind::RoleBinding | Kind::ClusterRole | Kind::ClusterRoleBinding);
+    let is_global = matches!(
+        key.kind,
+        Kind::Node | Kind::Role | Kind::RoleBinding | Kind::ClusterRole | Kind::ClusterRoleBinding
+    );
     if is_global { "*" } else { &key.name }
 }
 

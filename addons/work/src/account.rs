@@ -52,7 +52,8 @@ mod tests {
     #[test]
     fn the_token_gives_way_to_the_mounts_of_the_container() {
         let has_token = |path: &str| {
-            let mut container = Container { volumes: [(path.into(), Volume::default())].into(), ..Container::default() };
+            let mut container =
+                Container { volumes: [(path.into(), Volume::default())].into(), ..Container::default() };
             mount(&mut container, &Credentials::new("default"));
             !container.files.is_empty()
         };

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use api::{ClusterRecord, ClusterRecordKind};
-use work_model::{API_SERVICE, CLUSTER_DOMAIN, Content, Key, Labels, Port, PortOptions, ServiceOptions, cluster_address};
+use work_model::{
+    API_SERVICE, CLUSTER_DOMAIN, Content, Key, Labels, Port, PortOptions, ServiceOptions, cluster_address,
+};
 use work_runtime::Route;
 
 use crate::limits::{CLUSTER_RECORDS_MAX, LINKED_SERVICES_MAX};
@@ -56,7 +58,8 @@ pub(crate) fn build<'a>(
 
 pub(crate) fn records(services: &[Service]) -> Vec<ClusterRecord> {
     let version = record(format!("dns-version.{CLUSTER_DOMAIN}"), ClusterRecordKind::Text, SPECIFICATION);
-    let mut records: Vec<_> = services.iter().chain([&Service::api()]).flat_map(Service::records).chain([version]).collect();
+    let mut records: Vec<_> =
+        services.iter().chain([&Service::api()]).flat_map(Service::records).chain([version]).collect();
     // Addresses come first, so they are the last to be cut off.
     records.sort_by(|a, b| (a.kind, &a.name, &a.value, a.port).cmp(&(b.kind, &b.name, &b.value, b.port)));
     records.dedup();

@@ -64,7 +64,8 @@ impl Vwires {
     /// The addresses of the guests with their internet access, if these may have changed. It must precede [`Self::review`].
     pub(crate) fn internet_access(&self) -> Option<Vec<(IpAddr, InternetAccess)>> {
         let guests = self.guests.values().filter_map(|port| self.at(*port));
-        let addresses = guests.flat_map(|end| end.addresses.iter().map(|address| (*address, end.terms.internet())));
+        let addresses =
+            guests.flat_map(|end| end.addresses.iter().map(|address| (*address, end.terms.internet())));
         self.known.is_outdated.then(|| addresses.collect())
     }
 

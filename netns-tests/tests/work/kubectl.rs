@@ -46,6 +46,15 @@ fn helm_k9s_and_the_python_client_print_the_recorded_output() {
     replay("clients.txt", &[("desk", &at_desk)]);
 }
 
+#[test]
+fn a_pod_reads_only_what_the_roles_of_its_account_list() {
+    let lab = Lab::new();
+    let machine = lab.machine("a");
+    let [a] = &Work::start([&machine]);
+    install(a);
+    replay("accounts.txt", &[("a", &|words| a.run(words))]);
+}
+
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/work/kubectl")
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use netns_tests::{AddOn, Internet, Lab, Machine, Work, wait_until};
+use netns_tests::{AddOn, Done, Internet, Lab, Machine, Work, wait_until};
 use serde_json::{Value, json};
 
 /// Covers several retries of a fetch on a busy machine.
@@ -73,6 +73,30 @@ fn a_host_receives_only_the_secrets_that_an_authorized_workload_imports() {
         assert!(agent.process.wait_stderr(PATIENCE, |log| log.find(refusal)).is_some(), "{refusal}");
     }
     assert_eq!(manifest_with(&b, "b3RoZXI="), None);
+}
+
+#[test]
+fn a_grant_for_one_workload_gives_no_role_and_no_other_account() {
+    let lab = Lab::new();
+    let (a, ..) = lab.pair();
+    set_policy(&a, &[("a", "deploy:web"), ("b", "deploy:*")]);
+    let _agent = agent(&a);
+    await_names(&a, "machines", &["a"]);
+    let named = json!({"name": "web"});
+    for kind in
+        ["namespaces/default/roles", "namespaces/default/rolebindings", "clusterroles", "clusterrolebindings"]
+    {
+        let reply =
+            post(&a, &format!("apis/rbac.authorization.k8s.io/v1/{kind}"), &json!({"metadata": named}));
+        assert!(reply.stdout.contains("does not grant deploy:*"), "{kind}: {}", reply.stdout);
+    }
+    let run_as = |account| {
+        let spec =
+            json!({"serviceAccountName": account, "containers": [{"name": "web", "image": "/bin/true"}]});
+        post(&a, "api/v1/namespaces/default/pods", &json!({"metadata": named, "spec": spec}))
+    };
+    assert!(run_as("monitor").stdout.contains("does not grant deploy:monitor"));
+    let _ = run_as("default").ok();
 }
 
 #[test]
@@ -240,6 +264,10 @@ fn await_names(machine: &Machine, part: &str, names: &[&str]) {
 }
 
 fn create(machine: &Machine, path: &str, object: &Value) {
+    let _ = post(machine, path, object).ok();
+}
+
+fn post(machine: &Machine, path: &str, object: &Value) -> Done {
     let reply = machine.json(&["work", "kubeconfig"]);
     let configuration = reply["kubeconfig"].as_str().expect("the configuration must be a string");
     let server = configuration
@@ -248,7 +276,7 @@ fn create(machine: &Machine, path: &str, object: &Value) {
         .expect("the configuration must have a URL");
     let body = object.to_string();
     let url = format!("{server}/{path}");
-    let _ = machine.run(&["curl", "--noproxy", "*", "--fail-with-body", "--json", &body, &url]).ok();
+    machine.run(&["curl", "--noproxy", "*", "--fail-with-body", "--json", &body, &url])
 }
 
 fn manifest_with(machine: &Machine, text: &str) -> Option<String> {

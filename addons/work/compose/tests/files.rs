@@ -247,7 +247,8 @@ fn volumes_become_claims_and_read_only_mounts_become_files() {
     let yaml =
         one(keys) + "\nvolumes: {data: , old: {external: true}}\nsecrets: {key: {environment: FROM_SHELL}}";
     let project = try_load(&yaml, &[("site/index", "hi")]).unwrap();
-    let Container { volumes, files, directories, .. } = container(&project);
+    let Container { volumes, files, directories, modes, .. } = container(&project);
+    assert_eq!(modes["/site/index"], 0o444);
     assert_eq!(volumes["/data"].claim.as_deref(), Some("data--my-shop"));
     assert!(volumes["/data"].is_seeded && volumes["/run/a"].is_memory);
     assert!(volumes["/old"].is_read_only && !volumes["/old"].is_seeded);

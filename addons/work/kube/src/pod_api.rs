@@ -5,9 +5,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use hyper::Method;
+use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::header::AUTHORIZATION;
-use hyper::StatusCode;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use sdk::{Permit, Quota};
@@ -84,7 +84,8 @@ impl Server {
         let service = service_fn(|request: hyper::Request<Incoming>| async {
             let _turn = self.turn.lock().await;
             sleep(POD_PAUSE).await;
-            let request = Request { head: request.into_parts().0, body: Bytes::new(), permit: permit.clone() };
+            let request =
+                Request { head: request.into_parts().0, body: Bytes::new(), permit: permit.clone() };
             Ok::<_, Infallible>(self.answer(&request).unwrap_or_else(|status| http::failure(&status)))
         });
         let _closed = http::server().serve_connection(TokioIo::new(stream), service).await;
@@ -103,7 +104,9 @@ impl Server {
             Some((id, "")) if request.flag("watch") => {
                 read::watch(self.store.clone(), self.authorize("watch", id, request)?, request)
             }
-            Some((id, "")) if id.name.is_empty() => read::list(&self.store, self.authorize("list", id, request)?, request),
+            Some((id, "")) if id.name.is_empty() => {
+                read::list(&self.store, self.authorize("list", id, request)?, request)
+            }
             Some((id, "")) => read::get(&self.store, &self.authorize("get", id, request)?, request),
             Some(_) => Err(read_only()),
         }

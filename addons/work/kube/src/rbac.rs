@@ -27,7 +27,9 @@ pub(crate) fn check_role(role: &Value, report: &mut Report) {
             } else if !changing.is_empty() && DISPENSABLE.contains(&resource) {
                 report.warn(format!("the right to {changing} {resource} has no effect in Hopmesh"));
             } else if !changing.is_empty() {
-                report.refuse(format!("pods can only get, list and watch {resource}: remove the verbs {changing}"));
+                report.refuse(format!(
+                    "pods can only get, list and watch {resource}: remove the verbs {changing}"
+                ));
             }
         }
     }
@@ -35,8 +37,8 @@ pub(crate) fn check_role(role: &Value, report: &mut Report) {
 
 pub(crate) fn check_binding(binding: &Value, report: &mut Report) {
     let role = binding.at("roleRef.name").text();
-    let is_built_in =
-        binding.at("roleRef.kind") == "ClusterRole" && (role.starts_with("system:") || BUILT_IN.contains(&role));
+    let is_built_in = binding.at("roleRef.kind") == "ClusterRole"
+        && (role.starts_with("system:") || BUILT_IN.contains(&role));
     report.require(
         !is_built_in,
         format_args!("Hopmesh does not have the role {role}: create a role that lists what the pods read"),
@@ -52,13 +54,15 @@ pub(crate) fn allows(store: &Store, account: &Id, verb: &str, target: &Id) -> bo
     bindings.iter().any(|binding| {
         let namespace = &binding.id.namespace;
         let is_account = |subject: &Value| {
-            subject["name"] == account.name && subject["namespace"].word().unwrap_or(namespace) == account.namespace
+            subject["name"] == account.name
+                && subject["namespace"].word().unwrap_or(namespace) == account.namespace
         };
         let reference = &binding.object["roleRef"];
         let kind = if reference["kind"] == "Role" { Resource::Role } else { Resource::ClusterRole };
         let role = store.get(&Id::new(kind, namespace, reference["name"].text()));
         binding.object["subjects"].items().iter().any(is_account)
-            && role.is_ok_and(|role| role.object["rules"].items().iter().any(|rule| covers(rule, verb, target)))
+            && role
+                .is_ok_and(|role| role.object["rules"].items().iter().any(|rule| covers(rule, verb, target)))
     })
 }
 

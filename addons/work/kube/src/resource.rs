@@ -171,7 +171,8 @@ impl Id {
     pub(crate) fn key(&self) -> Result<Key> {
         let (.., stored_as) = self.resource.definition();
         let is_endpoints = matches!(self.resource, Resource::Endpoints | Resource::EndpointSlice);
-        let advice = if is_endpoints { ": use a Service with a selector, or of the type ExternalName" } else { "" };
+        let advice =
+            if is_endpoints { ": use a Service with a selector, or of the type ExternalName" } else { "" };
         let kind = stored_as.ok_or_else(|| Status::unsupported(format!("{self} is read-only{advice}")))?;
         let name = match self.namespace.as_str() {
             "" | DEFAULT_NAMESPACE => self.name.clone(),

@@ -32,7 +32,13 @@ impl Rootfs {
     /// Opens a directory, if it exists. No link leads out of the container.
     pub(crate) fn directory(&self, path: &Path) -> Result<Option<File>> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        match openat2(&self.0, path, flags, Mode::empty(), ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS) {
+        match openat2(
+            &self.0,
+            path,
+            flags,
+            Mode::empty(),
+            ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS,
+        ) {
             Err(Errno::NOENT | Errno::NOTDIR) => Ok(None),
             opened => Ok(Some(opened?.into())),
         }

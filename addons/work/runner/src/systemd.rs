@@ -192,17 +192,17 @@ impl Bus {
     }
 
     /// Starts this program as a transient service.
-    pub(crate) async fn start(
-        &self,
-        unit: &str,
-        arguments: &[&str],
-        properties: Properties,
-    ) -> Result<()> {
+    pub(crate) async fn start(&self, unit: &str, arguments: &[&str], properties: Properties) -> Result<()> {
         self.start_program(unit, &[&[PROGRAM], arguments].concat(), properties).await
     }
 
     /// Starts any program as a transient service. `command` begins with its path.
-    pub(crate) async fn start_program(&self, unit: &str, command: &[&str], mut properties: Properties) -> Result<()> {
+    pub(crate) async fn start_program(
+        &self,
+        unit: &str,
+        command: &[&str],
+        mut properties: Properties,
+    ) -> Result<()> {
         let command: Vec<String> = command.iter().map(|text| (*text).into()).collect();
         properties.push(("ExecStart", vec![(command[0].clone(), command, false)].into()));
         self.manage("StartTransientUnit", &(unit, "fail", properties, Vec::<(&str, Properties)>::new()))

@@ -174,7 +174,10 @@ fn program(container: &Container) -> Result<()> {
 fn volumes(container: &Container) -> Result<()> {
     for (path, volume) in &container.volumes {
         // podman would read passwd and group there as root, and follow the pod's links on the machine.
-        ensure!(Path::new(path) != Path::new("/etc"), "a volume cannot replace /etc: mount it at a path below");
+        ensure!(
+            Path::new(path) != Path::new("/etc"),
+            "a volume cannot replace /etc: mount it at a path below"
+        );
         label(volume.claim.as_ref().unwrap_or(&volume.name))?;
         if let Some(path) = &volume.sub_path {
             ensure!(is_sub_path(path), "{path:?} is not a relative path without `.` and `..`");

@@ -12,6 +12,8 @@ print([deployment.status.ready_replicas for deployment in apps.list_namespaced_d
 print(len(apps.list_namespaced_replica_set("default").items), "revisions")
 [pod] = core.list_namespaced_pod("default", label_selector="app.kubernetes.io/name=demo").items
 print(pod.metadata.name, pod.status.phase, pod.status.container_statuses[0].ready)
+[subset] = core.read_namespaced_endpoints("demo", "default").subsets
+print(subset.addresses[0].target_ref.name, subset.ports[0].port)
 
 version = core.list_namespaced_config_map("default").metadata.resource_version
 core.create_namespaced_config_map("default", client.V1ConfigMap(metadata=client.V1ObjectMeta(name="note")))

@@ -83,7 +83,10 @@ pub(super) fn open() -> io::Result<OwnedFd> {
 /// Lists the routes of the request's address family.
 pub(super) fn dump(socket: &OwnedFd, request: RouteMessage) -> io::Result<Vec<RouteMessage>> {
     let route = |reply| if let RouteNetlinkMessage::NewRoute(route) = reply { Some(route) } else { None };
-    Ok(exchange(socket, RouteNetlinkMessage::GetRoute(request), NLM_F_DUMP)?.into_iter().filter_map(route).collect())
+    Ok(exchange(socket, RouteNetlinkMessage::GetRoute(request), NLM_F_DUMP)?
+        .into_iter()
+        .filter_map(route)
+        .collect())
 }
 
 /// Returns the parts of a dump, or the one reply to another request. It never waits: the kernel writes each part while

@@ -147,7 +147,8 @@ pub(crate) fn account(spec: &Value) -> &str {
 
 /// [`Template::account`] for a pod's specification. The pod's choice overrides that of the `stored` service account.
 pub(crate) fn mounted_account(id: &Id, spec: &Value, stored: &Value) -> Result<Option<String>> {
-    let choice = [spec, stored].into_iter().find_map(|holder| holder["automountServiceAccountToken"].as_bool());
+    let choice =
+        [spec, stored].into_iter().find_map(|holder| holder["automountServiceAccountToken"].as_bool());
     let key = id.sibling(Resource::ServiceAccount, account(spec))?;
     Ok(choice.unwrap_or(true).then_some(key.name))
 }

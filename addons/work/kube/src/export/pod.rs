@@ -38,7 +38,8 @@ pub(super) fn template(id: &Id, workload: &Workload) -> (Value, Vec<Value>) {
             container.set("readinessProbe", json!({"httpGet": {"path": path, "port": first.number}}));
         }
     }
-    let account = template.account.as_ref().map(|account| Id::from_key(Resource::ServiceAccount, account).name);
+    let account =
+        template.account.as_ref().map(|account| Id::from_key(Resource::ServiceAccount, account).name);
     let spec = json!({
         "containers": main, "initContainers": others, "volumes": volumes, "nodeSelector": workload.selector,
         "restartPolicy": workload.job().map(|job| format!("{:?}", job.restart)), "serviceAccountName": account,

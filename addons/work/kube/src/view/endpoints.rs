@@ -33,10 +33,12 @@ pub(super) fn derive(service: &Entry, pods: &[&Entry]) -> [Entry; 2] {
 fn endpoint(service: &Entry, pod: &Entry) -> Option<Endpoint> {
     let spec = &service.object["spec"];
     let has = |(key, value): (&String, &Value)| pod.object.at("metadata.labels")[key] == *value;
-    let is_selected =
-        pod.id.namespace == service.id.namespace && !spec["selector"].is_blank() && spec["selector"].fields().all(has);
+    let is_selected = pod.id.namespace == service.id.namespace
+        && !spec["selector"].is_blank()
+        && spec["selector"].fields().all(has);
     let replica = pod.replica.as_ref().filter(|_| is_selected)?;
-    let hostname = (*pod.object.at("spec.subdomain") == service.id.name).then(|| pod.object.at("spec.hostname"));
+    let hostname =
+        (*pod.object.at("spec.subdomain") == service.id.name).then(|| pod.object.at("spec.hostname"));
     let mut address = json!({
         "ip": replica.addresses.iter().find(|address| address.is_ipv4())?,
         "hostname": hostname, "nodeName": replica.node, "targetRef": pod.reference(),
@@ -67,7 +69,8 @@ fn subsets(endpoints: &[Endpoint]) -> Value {
         let addresses = |is_ready| {
             group.iter().filter(|one| one.is_ready == is_ready).map(|one| &one.address).collect::<Vec<_>>()
         };
-        json!({"addresses": addresses(true), "notReadyAddresses": addresses(false), "ports": group[0].ports}).compact()
+        json!({"addresses": addresses(true), "notReadyAddresses": addresses(false), "ports": group[0].ports})
+            .compact()
     };
     groups.into_values().map(subset).collect()
 }

@@ -154,7 +154,7 @@ async fn a_network_policy_lists_ports_or_is_refused() {
 }
 
 #[tokio::test]
-async fn only_roles_that_grant_nothing_are_accepted() {
+async fn only_roles_for_reading_are_accepted() {
     with_cluster(async |cluster| {
         let is_accepted = async |resource: &str, name: &str, mut object: Value| {
             object["metadata"] = json!({"name": name});
@@ -162,10 +162,27 @@ async fn only_roles_that_grant_nothing_are_accepted() {
                 < 300
         };
         let binding = |name| json!({"roleRef": {"kind": "ClusterRole", "name": name}});
-        assert!(is_accepted("clusterroles", "a", json!({"rules": []})).await);
+        let role = |verb, resource| json!({"rules": [{"verbs": [verb], "resources": [resource]}]});
+        assert!(is_accepted("clusterroles", "a", role("watch", "pods")).await);
+        assert!(is_accepted("clusterroles", "c", role("create", "events")).await);
+        assert!(!is_accepted("clusterroles", "b", role("get", "pods/exec")).await);
         assert!(is_accepted("clusterrolebindings", "a", binding("a")).await);
-        assert!(!is_accepted("clusterroles", "b", json!({"rules": [{"verbs": ["get"]}]})).await);
+        assert!(!is_accepted("clusterroles", "b", role("*", "pods")).await);
         assert!(!is_accepted("clusterrolebindings", "b", binding("view")).await);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_account_withholds_its_token_unless_the_pod_asks_for_it() {
+    with_cluster(async |cluster| {
+        let mounts = |choice| json!({"automountServiceAccountToken": choice});
+        cluster.ok("POST", DEPLOYMENTS, deployment(json!({}))).await;
+        assert_eq!(cluster.web().template.account.as_deref(), Some("default"));
+        cluster.ok(MERGE, "api/v1/namespaces/default/serviceaccounts/default", mounts(false)).await;
+        assert_eq!(cluster.web().template.account, None);
+        cluster.ok(STRATEGIC, WEB, with_pod(mounts(true))).await;
+        assert_eq!(cluster.web().template.account.as_deref(), Some("default"));
     })
     .await;
 }
