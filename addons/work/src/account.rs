@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use data_encoding::BASE64;
+use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use work_kube::Credentials;
 use work_model::Container;
@@ -13,6 +14,20 @@ use work_runtime::{API_ADDRESS, Route};
 
 use crate::agent::Agent;
 use crate::catalog::Service;
+use crate::pod::Pod;
+
+/// The API of one pod. It answers until it is dropped, and so also while the pod stops.
+#[derive(Default)]
+pub(crate) struct ApiServer(OnceCell<JoinSet<()>>);
+
+impl ApiServer {
+    /// Starts it, unless it runs or the pod has no token. The pod must have its network namespace.
+    pub(crate) async fn start(&self, agent: &Agent, pod: &Pod) -> Result<()> {
+        let Some(credentials) = &pod.context.credentials else { return Ok(()) };
+        let serve = async || agent.pod_api.serve(agent.runner.listen(&pod.name).await?, credentials);
+        self.0.get_or_try_init(serve).await.map(drop)
+    }
+}
 
 /// Adds the files and variables that clients of the API expect, unless the container's own mounts are in the way.
 pub(crate) fn mount(container: &mut Container, credentials: &Credentials) {
@@ -36,11 +51,6 @@ pub(crate) fn mount(container: &mut Container, credentials: &Credentials) {
 /// The routes from the API's cluster address to the pod's own socket.
 pub(crate) fn routes() -> Vec<Route> {
     Service::api().routes().map(|route| Route { targets: vec![API_ADDRESS], ..route }).collect()
-}
-
-/// Answers a pod until the result is dropped.
-pub(crate) async fn serve(agent: &Agent, pod: &str, credentials: &Credentials) -> Result<JoinSet<()>> {
-    agent.pod_api.serve(agent.runner.listen(pod).await?, credentials)
 }
 
 #[cfg(test)]

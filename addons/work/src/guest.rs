@@ -4,11 +4,10 @@ use std::rc::Rc;
 
 use anyhow::Result;
 use api::{OpenWireRequest, PublishRequest, Wire, WireRole};
-use tokio::task::JoinSet;
 use tonic::Code;
 use work_runtime::{Action, Isolation, Redirect, Route};
 
-use crate::account;
+use crate::account::ApiServer;
 use crate::agent::Agent;
 use crate::catalog::Service;
 use crate::limits::{PROBE_LEASE_S, VWIRE_LEASE_S};
@@ -25,8 +24,6 @@ struct Firewall {
     redirects: Option<Vec<Redirect>>,
     routes: Option<Vec<Route>>,
     isolation: Option<Option<Isolation>>,
-    /// The server to which the route of the Kubernetes API leads.
-    api: Option<JoinSet<()>>,
 }
 
 pub(crate) fn vwire_id(pod: &str) -> String {
@@ -46,7 +43,7 @@ pub(crate) async fn attached(agent: &Agent, pod: &str) -> Result<Wire> {
 }
 
 /// Restores the wire, the firewall and the names whenever they are missing or outdated. Returns only after a failure.
-pub(crate) async fn keep(agent: &Agent, pod: &Pod, succeeded: impl Fn()) -> Result<()> {
+pub(crate) async fn keep(agent: &Agent, pod: &Pod, server: &ApiServer, succeeded: impl Fn()) -> Result<()> {
     let guest = pod.context.guest.as_ref().unwrap_or(&pod.name);
     let mut mirror = agent.mirror.subscribe();
     let mut catalog = agent.services.changes();
@@ -61,8 +58,9 @@ pub(crate) async fn keep(agent: &Agent, pod: &Pod, succeeded: impl Fn()) -> Resu
         if is_missing || epoch != mirror.borrow().epoch {
             published = vec![];
             epoch = mirror.borrow().epoch;
-            connect(agent, pod, guest, &mut firewall).await?;
+            connect(agent, pod, guest, &mut firewall, server).await?;
         }
+        server.start(agent, pod).await?;
         let services = firewall.update(agent, pod).await?;
         let instances = names::instances(&pod.context, guest, *exposure.borrow_and_update(), &services);
         for instance in instances.iter().filter(|instance| !published.contains(*instance)) {
@@ -89,7 +87,13 @@ pub(crate) async fn keep(agent: &Agent, pod: &Pod, succeeded: impl Fn()) -> Resu
     }
 }
 
-async fn connect(agent: &Agent, pod: &Pod, guest: &str, firewall: &mut Firewall) -> Result<()> {
+async fn connect(
+    agent: &Agent,
+    pod: &Pod,
+    guest: &str,
+    firewall: &mut Firewall,
+    server: &ApiServer,
+) -> Result<()> {
     let _permit = agent.vwire_calls.acquire().await;
     let client = agent.node.client()?;
     let id = vwire_id(&pod.name);
@@ -103,6 +107,7 @@ async fn connect(agent: &Agent, pod: &Pod, guest: &str, firewall: &mut Firewall)
     let device = agent.runner.connect(&pod.name, (&vwire).into()).await?;
     // The processes start when the device is attached, and may use a service at once.
     firewall.update(agent, pod).await?;
+    server.start(agent, pod).await?;
     let descriptor = Some(client.send_descriptor(device));
     let internet = crate::internet::access(agent);
     client.wires().attach(api::AttachWireRequest { id, descriptor, context: vec![], internet }).await?;
@@ -125,9 +130,6 @@ impl Firewall {
         if self.redirects.as_ref() != Some(&redirects) {
             agent.change_firewall(&pod.name, Action::Redirect(redirects.clone())).await?;
             self.redirects = Some(redirects);
-        }
-        if let (Some(credentials), None) = (&pod.context.credentials, &self.api) {
-            self.api = Some(account::serve(agent, &pod.name, credentials).await?);
         }
         let routes = agent.routes(pod, &services);
         if self.routes.as_ref() != Some(&routes) {

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use work_model::Port;
 
 use crate::agent::Agent;
+use crate::guest::pod_of;
 use crate::limits::{
     NODE_PORT_BACKLOG, NODE_PORT_CLIENTS_MAX, NODE_PORT_DIAL_TIMEOUT, NODE_PORT_TRIES, NODE_PORTS_MAX, RETRY,
     RETRY_MAX, UDP_CLIENTS_MAX,
@@ -148,6 +149,7 @@ impl Listener {
             if let Some((_, index)) = service.node_ports().find(|(port, _)| *port == own) {
                 let mut targets =
                     agent.services.choose(&client.to_string(), service, &service.targets(index));
+                targets.retain(|target| !is_isolated(agent, *target, self.is_udp));
                 let start = usize::from_ne_bytes(sdk::random()) % targets.len().max(1);
                 targets.rotate_left(start);
                 return targets;
@@ -155,6 +157,15 @@ impl Listener {
         }
         vec![]
     }
+}
+
+/// Whether a network policy closes this port of a local pod. Its firewall cannot tell relayed clients from the machine.
+fn is_isolated(agent: &Agent, target: SocketAddrV4, is_udp: bool) -> bool {
+    let address = target.ip().to_string();
+    let mirror = agent.mirror.borrow();
+    let vwire = mirror.vwires.iter().find(|(_, vwire)| vwire.addresses.contains(&address));
+    let isolation = vwire.and_then(|(id, _)| agent.isolation(&agent.pods.borrow().get(pod_of(id)?)?.context));
+    isolation.is_some_and(|open| !open.ports.contains(&Port { number: target.port(), is_udp }))
 }
 
 async fn relay_stream(mut client: TcpStream, targets: Vec<SocketAddrV4>) -> io::Result<()> {

@@ -47,6 +47,8 @@ pub(crate) struct Claim {
     #[serde(default)]
     pub(crate) phase: Option<Phase>,
     #[serde(default)]
+    pub(crate) is_running: bool,
+    #[serde(default)]
     pub(crate) digests: Digests,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) exit_code: Option<u8>,

@@ -138,6 +138,7 @@ fn replica(view: &View, planner: &Planner, node: &str, claim: &Claim) -> Option<
         is_current: spec.is_none_or(|spec| (spec.uid, spec.revision) == (slot.uid, slot.revision)),
         addresses: claim.addresses.clone(),
         started_unix: claim.started_unix,
+        is_running: claim.is_running || phase == Phase::Ready,
         restarts: claim.restarts,
         problem: problem.map(Into::into),
         revision: slot.revision,

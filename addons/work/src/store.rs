@@ -46,7 +46,7 @@ impl Version {
             MANIFEST_MAX >> 20
         );
         ensure!(head.digest == Some(digest(&text)), "the manifest does not match its digest");
-        let manifest: Manifest = serde_json::from_str(&text)?;
+        let manifest = Manifest::decode(&text)?;
         validation::check(key, &manifest.content)?;
         Ok(Self { head: head.clone(), manifest, text })
     }

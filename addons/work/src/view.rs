@@ -127,8 +127,9 @@ impl Agent {
     }
 
     fn save_pins(&self, mut pins: Pins) {
-        let uids: BTreeSet<_> =
+        let mut uids: BTreeSet<_> =
             self.store.borrow().heads.values().filter(|head| !head.is_gone()).map(|head| head.uid).collect();
+        uids.extend(self.claim_labels().into_values().map(|(_, uid)| uid));
         pins.retain(|(_, uid, _)| uids.contains(uid));
         let has_changed = pins != self.settings.borrow().pins;
         if has_changed && let Err(error) = self.change_settings(|settings| settings.pins = pins) {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::sleep;
 use work_consensus::owner;
-use work_model::{Container, Error, Key, Kind, Machine, VolumeUse};
+use work_model::{Container, Error, Key, Kind, Machine, VolumeUse, claim_id};
 use work_runtime::{Action, Request};
 
 use crate::access::DEPLOY;
@@ -39,7 +39,7 @@ pub(crate) fn claim_key(name: &str) -> Key {
     Key { kind: Kind::Claim, name: name.into() }
 }
 
-/// An author chooses the `uid`, and different names can have the same prefix. So only the digest keeps claims apart.
+/// `uid` is the [`claim_id`]. Different names can have the same prefix, so the label also has a digest of the name.
 fn label(claim: &str, uid: u64) -> String {
     let prefix = claim.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
     format!("{prefix:.CLAIM_PREFIX_MAX$}-c{:.16}{uid:016x}", digest(claim))
@@ -67,9 +67,14 @@ pub(crate) fn use_labels(containers: &mut [Container], uid: impl Fn(&str) -> Res
 }
 
 impl Agent {
-    /// The `uid` of a claim that exists.
+    /// The [`claim_id`] of a claim that exists.
     pub(crate) fn claim_uid(&self, name: &str) -> Option<u64> {
-        self.store.borrow().heads.get(&claim_key(name)).filter(|head| !head.is_gone()).map(|head| head.uid)
+        self.store
+            .borrow()
+            .heads
+            .get(&claim_key(name))
+            .filter(|head| !head.is_gone())
+            .map(|head| claim_id(name, head.uid))
     }
 
     /// Records that the claims of these containers are on this machine, and replaces their names with labels.
@@ -96,10 +101,11 @@ impl Agent {
     }
 
     /// The name and `uid` of each claim that exists, by label.
-    fn claim_labels(&self) -> BTreeMap<String, (String, u64)> {
+    pub(crate) fn claim_labels(&self) -> BTreeMap<String, (String, u64)> {
         let store = self.store.borrow();
         let claims = store.heads.iter().filter(|(key, head)| key.kind == Kind::Claim && !head.is_gone());
-        claims.map(|(key, head)| (label(&key.name, head.uid), (key.name.clone(), head.uid))).collect()
+        let claims = claims.map(|(key, head)| (key.name.clone(), claim_id(&key.name, head.uid)));
+        claims.map(|(name, uid)| (label(&name, uid), (name, uid))).collect()
     }
 
     /// The volumes of this machine that belong to names which `caller` may deploy.
@@ -222,7 +228,7 @@ pub(crate) async fn sweep(agent: Rc<Agent>) {
             continue;
         }
         let claims = gone.iter().filter(|(key, _)| key.kind == Kind::Claim);
-        doomed.extend(claims.map(|(key, head)| label(&key.name, head.uid)));
+        doomed.extend(claims.map(|(key, head)| label(&key.name, claim_id(&key.name, head.uid))));
         let Ok(labels) = agent.runner.call::<Vec<String>>(Request::Volumes).await else {
             sleep(RETRY_MAX).await;
             continue;
@@ -243,8 +249,8 @@ pub(crate) async fn sweep(agent: Rc<Agent>) {
 
 /// Ends the bindings of claims that no longer exist.
 fn forget_claims(agent: &Agent) {
-    let store = agent.store.borrow();
-    let exists = |uid: &u64| store.heads.values().any(|head| head.uid == *uid && !head.is_gone());
+    let claims = agent.claim_labels();
+    let exists = |uid: &u64| claims.values().any(|(_, other)| other == uid);
     let has_ended = !agent.settings.borrow().claims.keys().all(exists);
     if has_ended
         && let Err(error) = agent.change_settings(|settings| settings.claims.retain(|uid, _| exists(uid)))

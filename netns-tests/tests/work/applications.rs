@@ -51,6 +51,7 @@ fn no_request_fails_while_a_deployment_is_updated() {
     for command in ["hopmesh work list --wide", "hopmesh work why web --wide", "kubectl describe pod web-1"] {
         prints(a, command, "readiness probe");
     }
+    prints(a, "kubectl get pods --field-selector status.phase=Running", "web-1");
     a.shell("kubectl set env deployment/web ANSWER=new");
     prints(
         a,

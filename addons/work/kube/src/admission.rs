@@ -12,6 +12,8 @@ use crate::resource::{Id, Resource};
 use crate::view::{Entry, REVISION, own_labels};
 use crate::{content, export, history, patch};
 
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
 /// Removes the fields that the view has added to an object.
 pub(crate) fn remove_derived(
     key: &Key,
@@ -94,6 +96,39 @@ pub(crate) fn check_immutable(
     report.require(!is_changed, format_args!("{id} is immutable: delete it, and create it again"));
 }
 
+/// Refuses an anti-affinity between two workloads, because placement separates only the replicas of one.
+pub(crate) fn check_anti_affinity(
+    id: &Id,
+    object: &Value,
+    content: &Content,
+    state: &State,
+    report: &mut Report,
+) {
+    let Content::Workload(own) = content else { return };
+    for (key, stored) in &state.objects {
+        let Content::Workload(other) = &stored.manifest.content else { continue };
+        let (name, namespace) = Key::split(&key.name);
+        if namespace == id.namespace
+            && name != id.name
+            && (own.is_one_per_machine || other.is_one_per_machine)
+        {
+            let (other_id, shown) = export::object(key, &stored.manifest);
+            let must_be_apart =
+                content::avoids(object.at(&id.resource.in_template("spec")), &other.template.labels)
+                    || content::avoids(
+                        shown.at(&other_id.resource.in_template("spec")),
+                        &own.template.labels,
+                    );
+            report.require(
+                !must_be_apart,
+                format_args!(
+                    "a required podAntiAffinity cannot keep it away from {other_id}: use nodeSelector"
+                ),
+            );
+        }
+    }
+}
+
 /// Keeps the settings that the Kubernetes object does not show, and drops the warnings that are not new.
 pub(crate) fn keep_hidden(
     key: &Key,
@@ -125,6 +160,15 @@ pub(crate) fn keep_hidden(
         }
         kept.template.annotations.remove(content::FILES);
         history::restore_files(&id, object, previous, kept);
+        // The first agent stored applied files without these settings. They arrive when the replicas are replaced anyway.
+        if matches!(&previous.content, Content::Workload(first) if first.version() == 0 && first.template != kept.template)
+            && object.at("metadata.annotations")[LAST_APPLIED].is_string()
+        {
+            kept.template.account.clone_from(&new.template.account);
+            kept.template.has_token = new.template.has_token;
+            kept.template.has_service_links = new.template.has_service_links;
+            kept.template.stop_grace_s = new.template.stop_grace_s;
+        }
     }
     kept
 }
@@ -133,10 +177,10 @@ pub(crate) fn keep_hidden(
 pub(crate) fn inherit_from_account(id: &Id, object: &Value, content: &mut Content, state: &State) {
     let Content::Workload(workload) = content else { return };
     let spec = object.at(&id.resource.in_template("spec"));
-    let key = id.sibling(Resource::ServiceAccount, content::account(spec)).ok();
+    let key = workload.template.account.clone().map(|name| Key { kind: Kind::Account, name });
     let account = key.and_then(|key| Some(export::object(&key, &state.objects.get(&key)?.manifest).1));
     let Some(account) = account else { return };
-    workload.template.account = content::mounted_account(id, spec, &account).unwrap_or_default();
+    workload.template.has_token = content::has_token(spec, &account);
     if spec["imagePullSecrets"].is_blank() {
         workload.template.pull_secrets = content::pull_secrets(id, &account).unwrap_or_default();
     }
@@ -144,14 +188,15 @@ pub(crate) fn inherit_from_account(id: &Id, object: &Value, content: &mut Conten
 
 /// The workloads that change with a service account, with their new manifests. kubectl may have created
 /// them first, because it applies files in alphabetical order.
-pub(crate) fn heirs(account: &Id, state: &State) -> Vec<(Key, Manifest)> {
+pub(crate) fn heirs(account: &Key, state: &State) -> Vec<(Key, Manifest)> {
     let mut heirs = Vec::new();
     for (key, stored) in &state.objects {
-        let mut manifest = stored.manifest.clone();
-        let is_from_kubectl = manifest.kubernetes.as_ref().is_some_and(|state| !state["object"].is_null());
-        let (id, object) = export::object(key, &manifest);
-        let name = content::account(object.at(&id.resource.in_template("spec")));
-        if is_from_kubectl && id.namespace == account.namespace && name == account.name {
+        // Only this field counts, because the author's grant for it has been checked.
+        if let Content::Workload(workload) = &stored.manifest.content
+            && workload.template.account.as_ref() == Some(&account.name)
+        {
+            let mut manifest = stored.manifest.clone();
+            let (id, object) = export::object(key, &manifest);
             inherit_from_account(&id, &object, &mut manifest.content, state);
             heirs.extend((manifest != stored.manifest).then(|| (key.clone(), manifest)));
         }

@@ -18,7 +18,7 @@ use work_model::{Content, Port};
 
 pub(crate) use self::environment::escape;
 pub(crate) use self::pod::{
-    HOSTNAME_LABEL, POD_INDEX_LABEL, POD_NAME_LABEL, account, mounted_account, pull_secrets,
+    HOSTNAME_LABEL, POD_INDEX_LABEL, POD_NAME_LABEL, avoids, has_token, pull_secrets,
 };
 pub(crate) use self::service::has_node_ports;
 pub(crate) use self::workload::{ETCD_MEMBERS, EXCLUSIVE, FILES, GRACE, TOPIC};

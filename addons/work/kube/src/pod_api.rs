@@ -27,10 +27,14 @@ use crate::store::Store;
 use crate::{Credentials, discovery, rbac, read};
 
 /// Lets the pods of this machine read the objects that their roles list.
-pub struct PodApi(Rc<Store>);
+pub struct PodApi {
+    state: watch::Receiver<State>,
+    store: Rc<Store>,
+}
 
 /// The server of one pod.
 struct Server {
+    state: watch::Receiver<State>,
     store: Rc<Store>,
     account: Id,
     token: String,
@@ -43,7 +47,7 @@ impl PodApi {
     /// An API that shows this state.
     #[must_use]
     pub fn new(state: watch::Receiver<State>) -> Self {
-        Self(Rc::new(Store::new(state)))
+        Self { store: Rc::new(Store::new(state.clone())), state }
     }
 
     /// Answers one pod with HTTPS until the result is dropped, which also closes its connections.
@@ -52,7 +56,8 @@ impl PodApi {
     /// If the credentials are damaged.
     pub fn serve(&self, listener: TcpListener, credentials: &Credentials) -> anyhow::Result<JoinSet<()>> {
         let server = Rc::new(Server {
-            store: self.0.clone(),
+            state: self.state.clone(),
+            store: self.store.clone(),
             account: Id::from_key(Resource::ServiceAccount, &credentials.account),
             token: credentials.token.clone(),
             tls: credentials.acceptor()?,
@@ -129,7 +134,7 @@ impl Server {
         if let Some(name) = selected.filter(|_| target.name.is_empty()) {
             target.name = name.into();
         }
-        if rbac::allows(&self.store, &self.account, verb, &target) {
+        if rbac::allows(&self.state.borrow(), &self.account, verb, &target) {
             return Ok(target);
         }
         let place = if target.namespace.is_empty() { "the cluster" } else { &target.namespace };

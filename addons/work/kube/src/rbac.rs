@@ -3,11 +3,12 @@
 //! Two machines can accept conflicting changes, so a pod that elected a leader through this API could be misled.
 
 use serde_json::Value;
+use work_model::{Key, Kind, State};
 
+use crate::export;
 use crate::json::Json;
 use crate::report::Report;
 use crate::resource::{Id, Resource};
-use crate::store::Store;
 
 const READING: [&str; 3] = ["get", "list", "watch"];
 /// A client opens these with `get`, although they are no objects.
@@ -46,24 +47,26 @@ pub(crate) fn check_binding(binding: &Value, report: &mut Report) {
 }
 
 /// Whether a service account may apply a verb to the objects at `target`.
-pub(crate) fn allows(store: &Store, account: &Id, verb: &str, target: &Id) -> bool {
-    let (_, bindings) = store.list(|entry| {
-        entry.id.resource == Resource::ClusterRoleBinding
-            || entry.id.resource == Resource::RoleBinding && entry.id.namespace == target.namespace
+///
+/// It reads only roles and bindings, so a pod without rights cannot make the agent build its view of all objects.
+pub(crate) fn allows(state: &State, account: &Id, verb: &str, target: &Id) -> bool {
+    let read = |key: &Key| Some(export::object(key, &state.objects.get(key)?.manifest));
+    let keys = state.objects.keys().filter(|key| {
+        key.kind == Kind::ClusterRoleBinding
+            || key.kind == Kind::RoleBinding && Key::split(&key.name).1 == target.namespace
     });
-    bindings.iter().any(|binding| {
-        let namespace = &binding.id.namespace;
-        let is_account = |subject: &Value| {
+    let role = |(id, binding): (Id, Value)| {
+        let is_account = |subject: &&Value| {
             subject["name"] == account.name
-                && subject["namespace"].word().unwrap_or(namespace) == account.namespace
+                && subject["namespace"].word().unwrap_or(&id.namespace) == account.namespace
         };
-        let reference = &binding.object["roleRef"];
-        let kind = if reference["kind"] == "Role" { Resource::Role } else { Resource::ClusterRole };
-        let role = store.get(&Id::new(kind, namespace, reference["name"].text()));
-        binding.object["subjects"].items().iter().any(is_account)
-            && role
-                .is_ok_and(|role| role.object["rules"].items().iter().any(|rule| covers(rule, verb, target)))
-    })
+        binding["subjects"].items().iter().find(is_account)?;
+        let is_local = id.resource == Resource::RoleBinding && binding.at("roleRef.kind") == "Role";
+        let kind = if is_local { Resource::Role } else { Resource::ClusterRole };
+        read(&id.sibling(kind, binding.at("roleRef.name").text()).ok()?)
+    };
+    let mut roles = keys.filter_map(read).filter_map(role);
+    roles.any(|(_, role)| role["rules"].items().iter().any(|rule| covers(rule, verb, target)))
 }
 
 fn covers(rule: &Value, verb: &str, target: &Id) -> bool {

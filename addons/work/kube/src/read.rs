@@ -1,5 +1,6 @@
 //! Get, list and watch.
 
+use std::iter::once;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -39,28 +40,34 @@ pub(crate) fn list(store: &Store, scope: Id, request: &Request) -> Result<Respon
     let resource = scope.resource;
     let query = Query::parse(scope, request)?;
     let (version, entries) = store.list(|entry| query.matches(entry));
-    let mut list = if query.wants_table {
-        table(resource, &entries)
-    } else {
-        let items: Vec<_> = entries.iter().map(|entry| &entry.object).collect();
-        json!({"apiVersion": resource.api_version(), "kind": resource.kind() + "List", "items": items})
-    };
-    list.set(VERSION, version.to_string());
-    Ok(http::json(&list))
+    if query.wants_table {
+        let mut list = table(resource, &entries);
+        list.set(VERSION, version.to_string());
+        return Ok(http::json(&list));
+    }
+    // Each item is encoded when the client reads it, so a client that stalls holds no copy of the list.
+    let start = format!(
+        r#"{{"apiVersion":"{}","kind":"{}List","metadata":{{"resourceVersion":"{version}"}},"items":["#,
+        resource.api_version(),
+        resource.kind()
+    );
+    let item =
+        |(index, entry): (usize, Rc<Entry>)| format!("{}{}", if index == 0 { "" } else { "," }, entry.object);
+    let parts = once(start).chain(entries.into_iter().enumerate().map(item)).chain(once("]}".into()));
+    Ok(http::stream(http::JSON, stream::iter(parts.map(Bytes::from))))
 }
 
 pub(crate) fn watch(store: Rc<Store>, scope: Id, request: &Request) -> Result<Response> {
     if request.flag("sendInitialEvents") {
         return Err(Status::invalid("Hopmesh does not support sendInitialEvents: list, then watch"));
     }
-    let query = Query::parse(scope, request)?;
+    let query = Rc::new(Query::parse(scope, request)?);
     let duration = request.number("timeoutSeconds")?.filter(|seconds| *seconds > 0).map(Duration::from_secs);
     let (version, existing) = match request.number("resourceVersion")? {
         None | Some(0) => store.list(|entry| query.matches(entry)),
         Some(version) => (version, Vec::new()),
     };
-    let existing: Vec<_> = existing.into_iter().map(|entry| line("ADDED", &query.present(entry))).collect();
-    let changes = stream::unfold(Some((store, query, version)), async |position| {
+    let changes = stream::unfold(Some((store, query.clone(), version)), async |position| {
         let (store, query, mut version) = position?;
         loop {
             let change = store.change_after(version).await;
@@ -72,6 +79,7 @@ pub(crate) fn watch(store: Rc<Store>, scope: Id, request: &Request) -> Result<Re
             }
         }
     });
+    let existing = existing.into_iter().map(move |entry| line("ADDED", &query.present(entry)));
     let end = sleep(duration.unwrap_or(Duration::MAX));
     Ok(http::stream(http::JSON, stream::iter(existing).chain(changes.take_until(end))))
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use json_patch::merge;
 use serde_json::{Value, json};
-use work_model::{Content, Key, Kind, Labels, Machine, Object, Replica, State, cluster_address};
+use work_model::{Content, Key, Kind, Labels, Machine, Object, Replica, State, claim_id, cluster_address};
 
 pub(crate) use self::pod::reason;
 pub(crate) use self::workload::{REVISION, mark_stalled, progress_deadline_s};
@@ -139,7 +139,8 @@ fn stored(key: &Key, object: &Object, state: &State) -> Entry {
     declared.set("status.phase", (key.kind == Kind::Namespace).then_some("Active"));
     add_addresses(&mut declared, key, &object.manifest.content);
     if key.kind == Kind::Claim {
-        let machine = state.machines.iter().find(|machine| machine.claims.contains(&object.uid));
+        let machine =
+            state.machines.iter().find(|machine| machine.claims.contains(&claim_id(&key.name, object.uid)));
         declared.set("status.phase", if machine.is_some() { "Bound" } else { "Pending" });
     }
     Entry::new(id, declared, (object.uid, 0), object.created_unix)

@@ -152,7 +152,7 @@ impl<C: Cluster> Api<C> {
             self.cluster.put(&key, Some(manifest)).await?;
         }
         if id.resource == Resource::ServiceAccount {
-            let heirs = admission::heirs(id, &self.cluster.state().borrow());
+            let heirs = admission::heirs(&key, &self.cluster.state().borrow());
             for (key, manifest) in heirs {
                 self.cluster.put(&key, Some(manifest)).await?;
             }
@@ -186,6 +186,7 @@ impl<C: Cluster> Api<C> {
             content = admission::keep_hidden(key, previous, &object, content, report);
         }
         admission::inherit_from_account(id, &object, &mut content, &state);
+        admission::check_anti_affinity(id, &object, &content, &state, report);
         if let Some(previous) = previous {
             admission::check_immutable(id, previous, shown, &content, report);
         }

@@ -81,6 +81,8 @@ pub struct Replica {
     pub phase: Phase,
     /// Whether the replica runs the current template.
     pub is_current: bool,
+    /// Whether all its processes run, even if it is not ready.
+    pub is_running: bool,
     /// Its mesh addresses, IPv4 first.
     pub addresses: Vec<IpAddr>,
     /// The replica's creation time.
@@ -145,7 +147,7 @@ pub struct Machine {
     pub is_alive: bool,
     /// Its processor as Kubernetes names it, such as `amd64`. It is empty without an offer, or with an older agent.
     pub architecture: String,
-    /// The [`Object::uid`] of each [`crate::Kind::Claim`] whose volume is on this machine.
+    /// The [`crate::claim_id`] of each [`crate::Kind::Claim`] whose volume is on this machine.
     pub claims: Vec<u64>,
 }
 

@@ -71,6 +71,19 @@ impl Manifest {
             _ => text,
         }
     }
+
+    /// The reverse of [`Self::encode`].
+    ///
+    /// # Errors
+    /// Also if later fields have the first tag. The first agent stores those without checking the author's grants for them.
+    pub fn decode(text: &str) -> serde_json::Result<Self> {
+        let manifest: Self = serde_json::from_str(text)?;
+        let is_later = matches!(&manifest.content, Content::Workload(workload) if workload.version() > 0);
+        if is_later && !text.starts_with(r#"{"content":{"workload2":"#) {
+            return Err(serde::de::Error::custom("the manifest has fields of a later format"));
+        }
+        Ok(manifest)
+    }
 }
 
 /// The part of an object that Hopmesh acts on.
@@ -147,6 +160,12 @@ pub fn cluster_address(name: &str) -> Ipv4Addr {
     Ipv4Addr::from_bits(prefix.to_bits() | bits >> length)
 }
 
+/// Identifies a volume claim by its [`Key::name`] and [`crate::Object::uid`]. An author could copy another claim's `uid`.
+pub fn claim_id(name: &str, uid: u64) -> u64 {
+    let hash = ring::digest::digest(&ring::digest::SHA256, format!("{name} {uid}").as_bytes());
+    u64::from_be_bytes(*hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
+}
+
 /// The details of one port of a service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -173,4 +192,23 @@ pub struct Port {
     pub number: u16,
     /// Whether the protocol is UDP instead of TCP.
     pub is_udp: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_fields_are_refused_under_the_first_tag() {
+        let mut workload = Workload::default();
+        workload.template.account = Some("admin".into());
+        let manifest = Manifest { content: Content::Workload(workload.into()), kubernetes: None };
+        assert_eq!(Manifest::decode(&manifest.encode()).unwrap(), manifest);
+        Manifest::decode(&manifest.encode().replace("workload2", "workload")).unwrap_err();
+    }
+
+    #[test]
+    fn a_claim_with_a_copied_uid_has_another_id() {
+        assert_ne!(claim_id("data", 7), claim_id("thief", 7));
+    }
 }

@@ -73,9 +73,12 @@ pub struct Template {
     /// Secrets with logins for registries, in the key `.dockerconfigjson` or `.dockercfg`. They may be missing.
     #[serde(skip_serializing_if = "is_default")]
     pub pull_secrets: Vec<Key>,
-    /// The [`Key::name`] of the service account with whose roles the replicas read the Kubernetes API.
+    /// The [`Key::name`] of its Kubernetes service account.
     #[serde(skip_serializing_if = "is_default")]
     pub account: Option<String>,
+    /// Whether the replicas can read the Kubernetes API, with the roles of that account.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_token: bool,
     /// Time between the request to stop and SIGKILL. The default is 10 s.
     #[serde(skip_serializing_if = "is_default")]
     pub stop_grace_s: Option<u32>,

@@ -122,6 +122,8 @@ pub struct Report {
     pub failures: u32,
     /// The names that it should have.
     pub exposure: Exposure,
+    /// [`Status::is_running`].
+    pub is_running: bool,
     /// [`Status::restarts`].
     pub restarts: u32,
     /// [`Status::exit_code`].
@@ -298,7 +300,15 @@ impl Life {
             _ => (SlotState::Starting, Exposure::Draining),
         };
         let failures = self.failures();
-        Report { state, failures, exposure, restarts: status.restarts, exit_code: status.exit_code, problem }
+        Report {
+            state,
+            failures,
+            exposure,
+            is_running: status.is_running,
+            restarts: status.restarts,
+            exit_code: status.exit_code,
+            problem,
+        }
     }
 
     fn needed_steps(&self) -> &'static [Step] {

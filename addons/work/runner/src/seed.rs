@@ -1,7 +1,7 @@
 //! Gives an empty volume the files that the image has at its path, as Docker does.
 
-use std::fs::{DirBuilder, File};
-use std::os::unix::fs::DirBuilderExt;
+use std::fs::{DirBuilder, File, set_permissions};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -83,6 +83,9 @@ async fn copy(root: &Rootfs, path: &str, top: &Path, container: &str, fits: impl
 fn publish(partial: &Path, top: &Path) -> Result<()> {
     let rename = |from: &Path, to: &Path| renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE);
     if rename(partial, top).is_err() && is_empty(top) {
+        let original = partial.metadata()?;
+        chown(top, Some(original.uid()), Some(original.gid()))?;
+        set_permissions(top, original.permissions())?;
         for entry in partial.read_dir()? {
             let entry = entry?;
             let _another_pod_was_first = rename(&entry.path(), &top.join(entry.file_name()));

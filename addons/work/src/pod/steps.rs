@@ -36,6 +36,7 @@ pub(super) struct Steps {
     events: mpsc::UnboundedSender<(Step, Event)>,
     /// `Admit`, `Hold` and `Leave` use it in turn.
     guard: Mutex<Option<Guard>>,
+    api: account::ApiServer,
 }
 
 impl Steps {
@@ -45,14 +46,14 @@ impl Steps {
         program: Option<Rc<Program>>,
         events: mpsc::UnboundedSender<(Step, Event)>,
     ) -> Self {
-        Self { agent, pod, program, events, guard: Mutex::default() }
+        Self { agent, pod, program, events, guard: Mutex::default(), api: account::ApiServer::default() }
     }
 
     /// Runs a step, and sends its result. Only `Start` needs `admitted`.
     pub(super) async fn perform(self: Rc<Self>, step: Step, admitted: Option<Box<work_model::Pod>>) {
         let succeeded = || self.send(step, Event::Succeeded);
         let result = match step {
-            Step::Guest => guest::keep(&self.agent, &self.pod, succeeded).await,
+            Step::Guest => guest::keep(&self.agent, &self.pod, &self.api, succeeded).await,
             Step::Wires => wires::keep(&self.agent, &self.pod, succeeded).await,
             Step::Admit => self.admit().await,
             Step::Start => self.start(admitted).await,

@@ -1,7 +1,7 @@
 //! Converts the template of a pod, and its rules for placement.
 
 use anyhow::{Context, Result, bail, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 use work_model::{Key, Labels, Resolver, Role, Template};
 
 use super::port;
@@ -50,7 +50,10 @@ impl<'a> Pod<'a> {
             subdomain: self.spec["subdomain"].word().map(str::to_owned),
             resolver: self.resolver(report),
             pull_secrets: report.take(pull_secrets(self.id, self.spec)).unwrap_or_default(),
-            account: report.take(mounted_account(self.id, self.spec, &Value::Null)).flatten(),
+            account: report
+                .take(self.id.sibling(Resource::ServiceAccount, account(self.spec)))
+                .map(|key| key.name),
+            has_token: has_token(self.spec, &Value::Null),
             stop_grace_s: Some(grace_s.unwrap_or(STOP_GRACE_DEFAULT_S)),
             has_service_links: self.spec["enableServiceLinks"] != false,
             ..Template::default()
@@ -145,12 +148,18 @@ pub(crate) fn account(spec: &Value) -> &str {
     spec["serviceAccountName"].word().or(spec["serviceAccount"].word()).unwrap_or("default")
 }
 
-/// [`Template::account`] for a pod's specification. The pod's choice overrides that of the `stored` service account.
-pub(crate) fn mounted_account(id: &Id, spec: &Value, stored: &Value) -> Result<Option<String>> {
-    let choice =
-        [spec, stored].into_iter().find_map(|holder| holder["automountServiceAccountToken"].as_bool());
-    let key = id.sibling(Resource::ServiceAccount, account(spec))?;
-    Ok(choice.unwrap_or(true).then_some(key.name))
+/// Whether a pod gets a token. The choice in its specification overrides that of its service account.
+pub(crate) fn has_token(spec: &Value, account: &Value) -> bool {
+    [spec, account]
+        .into_iter()
+        .find_map(|holder| holder["automountServiceAccountToken"].as_bool())
+        .unwrap_or(true)
+}
+
+/// Whether a pod's required anti-affinity selects these labels.
+pub(crate) fn avoids(spec: &Value, labels: &Labels) -> bool {
+    let mut terms = spec.at("affinity.podAntiAffinity")[REQUIRED].items().iter();
+    terms.any(|term| Selector::from_object(&term["labelSelector"]).selects(&json!(labels)))
 }
 
 /// The `imagePullSecrets` of a pod's specification, or of a service account.

@@ -45,6 +45,7 @@ pub(super) fn derive(owner: &Entry, uid: u64, template: &Value, replica: &Replic
 pub(super) fn add_status(pod: &mut Entry, replica: Replica) {
     let is_ready = replica.phase == Phase::Ready;
     let phase = match replica.phase {
+        Phase::Starting if replica.is_running => "Running",
         Phase::Pending | Phase::Starting => "Pending",
         Phase::Failing if replica.restarts == 0 => "Pending",
         Phase::Ready | Phase::Failing | Phase::Stopping => "Running",
@@ -74,8 +75,10 @@ pub(super) fn add_status(pod: &mut Entry, replica: Replica) {
 fn container(spec: &Value, index: usize, replica: &Replica) -> Value {
     let started = timestamp(replica.started_unix);
     let reason = reason(replica);
+    let running = json!({"running": {"startedAt": started}});
     let state = match replica.phase {
-        Phase::Ready => json!({"running": {"startedAt": started}}),
+        Phase::Ready => running,
+        Phase::Starting if replica.is_running => running,
         Phase::Succeeded | Phase::Failed => json!({"terminated": {
             "exitCode": replica.exit_code.unwrap_or((replica.phase == Phase::Failed).into()), "reason": reason,
             "startedAt": started, "finishedAt": timestamp(replica.finished_unix),

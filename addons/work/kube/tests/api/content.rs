@@ -1,7 +1,7 @@
 //! Each field must reach the model with the meaning that it has in Kubernetes.
 
 use serde_json::{Value, json};
-use work_model::{Content, Kind, NODE_PORTS, cluster_address};
+use work_model::{Cluster, Content, Kind, Manifest, NODE_PORTS, Workload, cluster_address};
 
 use crate::memory::{key, with_cluster};
 use crate::{DEPLOYMENTS, MERGE, STRATEGIC, WEB, deployment, with_container, with_pod};
@@ -176,13 +176,53 @@ async fn only_roles_for_reading_are_accepted() {
 #[tokio::test]
 async fn an_account_withholds_its_token_unless_the_pod_asks_for_it() {
     with_cluster(async |cluster| {
-        let mounts = |choice| json!({"automountServiceAccountToken": choice});
-        cluster.ok("POST", DEPLOYMENTS, deployment(json!({}))).await;
-        assert_eq!(cluster.web().template.account.as_deref(), Some("default"));
-        cluster.ok(MERGE, "api/v1/namespaces/default/serviceaccounts/default", mounts(false)).await;
-        assert_eq!(cluster.web().template.account, None);
-        cluster.ok(STRATEGIC, WEB, with_pod(mounts(true))).await;
-        assert_eq!(cluster.web().template.account.as_deref(), Some("default"));
+        let accounts = "api/v1/namespaces/default/serviceaccounts";
+        cluster.ok("POST", DEPLOYMENTS, deployment(json!({"securityContext": {"runAsUser": 7}}))).await;
+        let before = cluster.ok(STRATEGIC, WEB, with_pod(json!({"serviceAccountName": "app"}))).await;
+        assert!(cluster.web().template.has_token);
+        cluster
+            .ok("POST", accounts, json!({"metadata": {"name": "app"}, "automountServiceAccountToken": false}))
+            .await;
+        assert!(!cluster.web().template.has_token);
+        assert_eq!(cluster.get(WEB).await["spec"], before["spec"]);
+        cluster.ok(STRATEGIC, WEB, with_pod(json!({"automountServiceAccountToken": true}))).await;
+        assert!(cluster.web().template.has_token);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_anti_affinity_between_two_workloads_is_refused() {
+    with_cluster(async |cluster| {
+        let term = json!({"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": "kubernetes.io/hostname"});
+        let affinity = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
+        let mut object = deployment(json!({}));
+        cluster.ok("POST", DEPLOYMENTS, object.clone()).await;
+        cluster.ok(STRATEGIC, WEB, with_pod(json!({"affinity": affinity}))).await;
+        object["metadata"]["name"] = json!("twin");
+        let (_, refusal) = cluster.send("POST", DEPLOYMENTS, object).await;
+        assert!(refusal.to_string().contains("cannot keep it away"), "{refusal}");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_file_that_the_first_agent_has_stored_gets_the_new_defaults_with_its_next_rollout() {
+    with_cluster(async |cluster| {
+        let mut object = deployment(json!({}));
+        object["metadata"]["annotations"] = json!({"kubectl.kubernetes.io/last-applied-configuration": "{}"});
+        let mut first = Workload { replicas: 1, grace_s: 60, ..Workload::default() };
+        first.template.containers =
+            serde_json::from_value(json!([{"name": "main", "command": ["/bin/web"]}])).unwrap();
+        let manifest = Manifest {
+            content: Content::Workload(first.into()),
+            kubernetes: Some(json!({"object": object})),
+        };
+        cluster.put(&key(Kind::Workload, "web"), Some(manifest)).await.unwrap();
+        cluster.ok(MERGE, WEB, json!({"spec": {"replicas": 2}})).await;
+        assert_eq!(cluster.web().version(), 0);
+        cluster.ok(STRATEGIC, WEB, with_container(json!({"args": ["a"]}))).await;
+        assert!(cluster.web().template.has_token);
     })
     .await;
 }
