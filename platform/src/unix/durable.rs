@@ -12,7 +12,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{CWD, Mode, OFlags, RenameFlags};
 
 use crate::entropy;
 
@@ -123,6 +123,15 @@ pub fn remove_leftovers(path: &Path) {
 /// The system's.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
+    sync_directory(directory_of(to))
+}
+
+/// Moves a file or directory to a name that does not exist yet, on the same file system.
+///
+/// # Errors
+/// The system's, which is `AlreadyExists` if the name is taken.
+pub fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
+    rustix::fs::renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE)?;
     sync_directory(directory_of(to))
 }
 

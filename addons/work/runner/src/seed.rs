@@ -5,7 +5,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use sdk::durable::rename_new;
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -81,14 +81,13 @@ async fn copy(root: &Rootfs, path: &str, top: &Path, container: &str, fits: impl
 
 /// Moves the copy into the volume, and replaces nothing. Another pod may already have mounted the empty volume.
 fn publish(partial: &Path, top: &Path) -> Result<()> {
-    let rename = |from: &Path, to: &Path| renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE);
-    if rename(partial, top).is_err() && is_empty(top) {
+    if rename_new(partial, top).is_err() && is_empty(top) {
         let original = partial.metadata()?;
         chown(top, Some(original.uid()), Some(original.gid()))?;
         set_permissions(top, original.permissions())?;
         for entry in partial.read_dir()? {
             let entry = entry?;
-            let _another_pod_was_first = rename(&entry.path(), &top.join(entry.file_name()));
+            let _another_pod_was_first = rename_new(&entry.path(), &top.join(entry.file_name()));
         }
     }
     Ok(())
