@@ -55,6 +55,9 @@ pub(crate) fn alternative(path: &str) -> &'static str {
         "privileged" | "hostPID" | "hostIPC" => "run such a program as a service of the machine",
         "serviceAccountToken" => "use automountServiceAccountToken",
         "aggregationRule" => "list the rules in the role",
+        "volumeName" => STORAGE,
+        "whenDeleted" | "whenScaled" => "delete volumes with `hopmesh work volumes`",
+        "whenUnsatisfiable" => "replicas spread anyway, and a required podAntiAffinity keeps them apart",
         "from" => POLICY,
         _ => "see `kubectl explain`",
     }
