@@ -161,7 +161,7 @@ pub(crate) fn keep_hidden(
         kept.template.annotations.remove(content::FILES);
         history::restore_files(&id, object, previous, kept);
         // The first agent stored applied files without these settings. They arrive when the replicas are replaced anyway.
-        if matches!(&previous.content, Content::Workload(first) if first.version() == 0 && first.template != kept.template)
+        if matches!(&previous.content, Content::Workload(first) if first.template.stop_grace_s.is_none() && first.template != kept.template)
             && object.at("metadata.annotations")[LAST_APPLIED].is_string()
         {
             kept.template.account.clone_from(&new.template.account);

@@ -61,8 +61,11 @@ pub(crate) fn allows(state: &State, account: &Id, verb: &str, target: &Id) -> bo
                 && subject["namespace"].word().unwrap_or(&id.namespace) == account.namespace
         };
         binding["subjects"].items().iter().find(is_account)?;
-        let is_local = id.resource == Resource::RoleBinding && binding.at("roleRef.kind") == "Role";
-        let kind = if is_local { Resource::Role } else { Resource::ClusterRole };
+        let kind = match binding.at("roleRef.kind").text() {
+            "ClusterRole" => Resource::ClusterRole,
+            "Role" if id.resource == Resource::RoleBinding => Resource::Role,
+            _ => return None,
+        };
         read(&id.sibling(kind, binding.at("roleRef.name").text()).ok()?)
     };
     let mut roles = keys.filter_map(read).filter_map(role);

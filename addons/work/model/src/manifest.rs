@@ -64,12 +64,7 @@ impl Manifest {
     /// Its JSON. A workload with later fields gets another tag, because the first agent would ignore some of them.
     pub fn encode(&self) -> String {
         let text = serde_json::to_string(self).expect("all our maps have text keys");
-        match &self.content {
-            Content::Workload(workload) if workload.version() > 0 => {
-                text.replacen("workload", "workload2", 1)
-            }
-            _ => text,
-        }
+        if self.has_later_fields() { text.replacen("workload", "workload2", 1) } else { text }
     }
 
     /// The reverse of [`Self::encode`].
@@ -78,11 +73,14 @@ impl Manifest {
     /// Also if later fields have the first tag. The first agent stores those without checking the author's grants for them.
     pub fn decode(text: &str) -> serde_json::Result<Self> {
         let manifest: Self = serde_json::from_str(text)?;
-        let is_later = matches!(&manifest.content, Content::Workload(workload) if workload.version() > 0);
-        if is_later && !text.starts_with(r#"{"content":{"workload2":"#) {
+        if manifest.has_later_fields() && !text.starts_with(r#"{"content":{"workload2":"#) {
             return Err(serde::de::Error::custom("the manifest has fields of a later format"));
         }
         Ok(manifest)
+    }
+
+    fn has_later_fields(&self) -> bool {
+        matches!(&self.content, Content::Workload(workload) if workload.version() > 0)
     }
 }
 

@@ -70,9 +70,9 @@ async fn copy(root: &Rootfs, path: &str, top: &Path, container: &str, fits: impl
     let _has_ended = cp.kill().await;
     let is_copied = cp.wait().await?.success() && fits();
     if is_copied {
-        let copy = File::open(&partial)?;
-        tokio::task::spawn_blocking(|| rustix::fs::syncfs(copy)).await??;
-        publish(&partial, top)?;
+        let partial = partial.clone();
+        let top = top.to_owned();
+        tokio::task::spawn_blocking(move || publish(&partial, &top)).await??;
     }
     name::remove(partial).await?;
     ensure!(is_copied, "it does not fit: raise `work offer --disk`, or free the disk");
@@ -81,6 +81,7 @@ async fn copy(root: &Rootfs, path: &str, top: &Path, container: &str, fits: impl
 
 /// Moves the copy into the volume, and replaces nothing. Another pod may already have mounted the empty volume.
 fn publish(partial: &Path, top: &Path) -> Result<()> {
+    rustix::fs::syncfs(File::open(partial)?)?;
     if rename_new(partial, top).is_err() && is_empty(top) {
         let original = partial.metadata()?;
         chown(top, Some(original.uid()), Some(original.gid()))?;
