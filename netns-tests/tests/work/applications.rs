@@ -9,7 +9,8 @@ use super::kubectl::install;
 
 /// Time for one step on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(150);
-const CURL: &str = "curl --silent --max-time 5";
+/// A request that is given up may still insert its order, so the limit is generous.
+const CURL: &str = "curl --silent --connect-timeout 5 --max-time 60";
 const PEERS: &str = "for n in 0 1; do kubectl exec ring-$n -- cat /www/version; done";
 
 #[test]
@@ -89,7 +90,7 @@ fn a_bad_tag_stops_nothing_and_a_claim_outlives_its_pod(a: &Booted) {
 
 fn a_tag_is_resolved_once_for_each_rollout(a: &Booted) {
     a.shell("cd; . ./images.sh; push_box new; kubectl scale statefulset ring --replicas 3");
-    prints(a, "kubectl exec ring-2 -- echo started", "started");
+    prints(a, "kubectl exec ring-2 -- echo hello", "hello");
     assert_eq!(a.shell("kubectl exec ring-2 -- cat /www/version"), "old\n");
     a.shell("kubectl scale statefulset ring --replicas 2; hopmesh work restart ring");
     prints(a, PEERS, "new\nnew\n");

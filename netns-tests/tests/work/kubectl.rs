@@ -12,9 +12,9 @@ use netns_tests::{Booted, Done, Lab, Machine, Work, python};
 
 /// Precedes each command. `await PATTERN COMMAND` repeats a command until its output matches.
 const PRELUDE: &str = r#"exec 2>&1; cd; await() {
-    p=$1; shift; until grep -q "$p" <<< "${last:=$("$@" 2>&1)}"; do
-        [ $SECONDS -lt 110 ] || { echo "$last"; exit 1; }; last=; sleep 0.2
-    done; last=
+    p=$1; shift; until last=$("$@" 2>&1); grep -q "$p" <<< "$last"; do
+        [ $SECONDS -lt 110 ] || { echo "$last"; exit 1; }; sleep 0.2
+    done
 }"#;
 /// Time for one command. `await` gives up earlier, and prints what it has seen.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -64,7 +64,7 @@ pub(super) fn install(machine: &Booted) {
     let kubectl =
         std::env::split_paths(&search).map(|folder| folder.join("kubectl")).find(|file| file.exists());
     machine.put(&kubectl.expect("this test needs kubectl 1.32: see CONTRIBUTING.md"), "/usr/bin/kubectl");
-    for file in ["web.yaml", "db.yaml", "solo.yaml", "jobs.yaml", "wrong.yaml"] {
+    for file in ["web.yaml", "db.yaml", "solo.yaml", "jobs.yaml", "wrong.yaml", "accounts.yaml"] {
         machine.put(&folder().join(file), &format!("/root/{file}"));
     }
     machine.shell("mkdir ~/.kube && hopmesh work kubeconfig > ~/.kube/config");

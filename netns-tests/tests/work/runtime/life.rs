@@ -68,7 +68,7 @@ fn probes_decide_on_readiness_and_restarts(ada: &Booted, image: Option<&str>) {
     main["readiness"] =
         probe(json!({"http": {"port": 80, "path": "/ready", "headers": [], "is_tls": false}}), 1);
     main["liveness"] = probe(json!({"exec": ["sh", "-c", "! rm /cache/hang || sleep 8888"]}), 1);
-    main["liveness"]["timeout_s"] = 3.into();
+    main["liveness"]["timeout_s"] = 10.into();
     start_pod(ada, "web-0", json!({"containers": [main], "stop_grace_s": 1}));
     await_status(
         ada,
