@@ -84,7 +84,7 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
             object.set("spec", spec);
         }
         Content::Policy { selector, ports } => {
-            let port = |port: &Port| json!({"port": port.number, "protocol": if port.is_udp { "UDP" } else { "TCP" }});
+            let port = |port: &Port| json!({"port": port.number, "protocol": protocol(port)});
             let rule = |one| json!({"ports": [port(one)]});
             let rules = ports.as_ref().map_or(json!([{}]), |ports| ports.iter().map(rule).collect());
             object.set("spec", json!({"podSelector": {"matchLabels": selector}, "ingress": rules}));
