@@ -123,7 +123,7 @@ impl Table {
     }
 }
 
-/// The access that parties gain or lose, losses first.
+/// The access that parties gain or lose. Gains come first: they are the greater risk, and callers shorten the list.
 ///
 /// # Panics
 /// If the tables have different parties; see [`Table::compile`].
@@ -159,7 +159,7 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
     };
     let mut changes: Vec<AccessChange> = changes.into_iter().map(change).collect();
     changes.extend(crate::grants::changes(before, after));
-    changes.sort_by(|one, other| (one.is_gained, &one.sources).cmp(&(other.is_gained, &other.sources)));
+    changes.sort_by(|one, other| (!one.is_gained, &one.sources).cmp(&(!other.is_gained, &other.sources)));
     changes
 }
 

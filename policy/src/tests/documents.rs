@@ -88,8 +88,8 @@ fn a_preview_lists_gains_and_losses_by_name() {
     let line =
         |it: &AccessChange| format!("{} {:?} {:?} {}", it.is_gained, it.sources, it.destinations, it.ports);
     let expected = [
-        r#"false ["ben"] ["nas"] everything except ping tcp/22"#,
         r#"true ["ana", "phone@ben"] ["nas"] ping udp/53"#,
+        r#"false ["ben"] ["nas"] everything except ping tcp/22"#,
     ];
     assert_eq!(compare(&before, &after).iter().map(line).collect::<Vec<_>>(), expected);
     assert_eq!(compare(&after, &after), []);

@@ -127,9 +127,9 @@ fn a_preview_lists_resources() {
     let after = table(&[("tag:sensor", "publish:a"), ("node:nas uid/0", "offer:db")]);
     let line = |it: &AccessChange| format!("{} {:?} {:?}", it.is_gained, it.sources, it.destinations);
     let expected = [
-        r#"false ["pi", "phone@ana"] ["publish:# (except publish:a)"]"#,
         r#"true ["ana", "pi", "nas"] ["ana", "pi", "nas"]"#,
         r#"true ["nas"] ["offer:db for uid/0"]"#,
+        r#"false ["pi", "phone@ana"] ["publish:# (except publish:a)"]"#,
     ];
     assert_eq!(compare(&before, &after).iter().map(line).collect::<Vec<_>>(), expected);
 }

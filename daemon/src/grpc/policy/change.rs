@@ -63,10 +63,9 @@ impl ControlThread {
             table.inventory().machines.len().pow(2) > REGO_PAIRS_MAX && !files::rego(files).is_empty();
         let pairs = rego_pairs(&table);
         let table = with_rego(table, files, pairs).await;
-        let api::PolicyEffect { mut changes, changes_omitted, .. } =
-            compute(move || effect(&closed, &table)).await?;
-        changes.retain(|change| change.is_gained);
-        Ok(api::AccessReply { entries: changes, is_partial: skips_pairs || changes_omitted > 0 })
+        let (mut entries, omitted) = compute(move || abridge(compare(&closed, &table))).await?;
+        entries.retain(|change| change.is_gained);
+        Ok(api::AccessReply { entries, is_partial: skips_pairs || omitted > 0 })
     }
 
     /// Compiles two documents to tables with the same parties.
@@ -117,17 +116,23 @@ fn rego_pairs(table: &Table) -> BTreeSet<(usize, usize)> {
 
 fn effect(before: &Table, after: &Table) -> api::PolicyEffect {
     let Findings { expectations, failures, warnings } = after.check();
-    let mut effect =
-        api::PolicyEffect { expectations: expectations as u32, failures, warnings, ..Default::default() };
+    let (changes, changes_omitted) = abridge(compare(before, after));
+    let expectations = expectations as u32;
+    api::PolicyEffect { expectations, failures, warnings, changes, changes_omitted, ..Default::default() }
+}
+
+/// The changes of access that fit into a reply, and the number of the others.
+fn abridge(changes: Vec<AccessChange>) -> (Vec<api::AccessChange>, u32) {
+    let mut listed = vec![];
+    let mut omitted = 0;
     let mut names = 0;
-    for AccessChange { is_gained, sources, destinations, ports } in compare(before, after) {
+    for AccessChange { is_gained, sources, destinations, ports } in changes {
         names += sources.len() + destinations.len();
         if names <= LISTED_NAMES_MAX {
-            let ports = ports.to_string();
-            effect.changes.push(api::AccessChange { is_gained, sources, destinations, ports });
+            listed.push(api::AccessChange { is_gained, sources, destinations, ports: ports.to_string() });
         } else {
-            effect.changes_omitted += 1;
+            omitted += 1;
         }
     }
-    effect
+    (listed, omitted)
 }
