@@ -130,8 +130,12 @@ fn table(reply: &api::ListExitsReply) -> Table<4> {
             (true, true) => "used, LAN allowed",
         };
         table.row([exit.node.as_str(), describe_state(exit), here, families].map(str::to_owned));
-        let works = exit.state() == api::ExitState::Reachable && exit.problem.is_empty();
-        table.colour("STATE", if works { Tone::Good } else { Tone::Bad });
+        let tone = match (exit.state(), exit.problem.is_empty()) {
+            (api::ExitState::Reachable, true) => Tone::Good,
+            (api::ExitState::Idle, true) => Tone::Plain,
+            _ => Tone::Bad,
+        };
+        table.colour("STATE", tone);
     }
     table
 }
@@ -139,8 +143,9 @@ fn table(reply: &api::ListExitsReply) -> Table<4> {
 /// The state in words, also used by `status`.
 pub(super) fn describe_state(exit: &api::Exit) -> &'static str {
     match exit.state() {
-        api::ExitState::Reachable if !exit.problem.is_empty() => "cannot forward",
+        api::ExitState::Reachable | api::ExitState::Idle if !exit.problem.is_empty() => "cannot forward",
         api::ExitState::Reachable => "reachable",
+        api::ExitState::Idle => "idle",
         api::ExitState::Unreachable => "does not answer",
         api::ExitState::NotAnExit => "no longer an exit",
         api::ExitState::Removed => "no longer a member",

@@ -571,6 +571,8 @@ pub enum ExitState {
     NotAnExit = 3,
     /// The node is no longer a member.
     Removed = 4,
+    /// This machine neither uses the exit nor needs a session with it, so it does not know whether the exit answers.
+    Idle = 5,
 }
 impl ExitState {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -584,6 +586,7 @@ impl ExitState {
             Self::Unreachable => "EXIT_STATE_UNREACHABLE",
             Self::NotAnExit => "EXIT_STATE_NOT_AN_EXIT",
             Self::Removed => "EXIT_STATE_REMOVED",
+            Self::Idle => "EXIT_STATE_IDLE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -594,6 +597,7 @@ impl ExitState {
             "EXIT_STATE_UNREACHABLE" => Some(Self::Unreachable),
             "EXIT_STATE_NOT_AN_EXIT" => Some(Self::NotAnExit),
             "EXIT_STATE_REMOVED" => Some(Self::Removed),
+            "EXIT_STATE_IDLE" => Some(Self::Idle),
             _ => None,
         }
     }
@@ -13197,6 +13201,7 @@ impl crate::Named for ExitState {
             Self::Unreachable => "unreachable",
             Self::NotAnExit => "not-an-exit",
             Self::Removed => "removed",
+            Self::Idle => "idle",
         }
     }
 }

@@ -70,6 +70,7 @@ pub(super) fn exits(node: &Node, report: &Report) -> api::ListExitsReply {
 fn exit(view: &ExitView) -> api::Exit {
     let state = match view.state {
         ExitState::Reached => api::ExitState::Reachable,
+        ExitState::Idle => api::ExitState::Idle,
         ExitState::Silent => api::ExitState::Unreachable,
         ExitState::NotOffered => api::ExitState::NotAnExit,
         ExitState::Gone => api::ExitState::Removed,

@@ -349,6 +349,18 @@ fn an_approved_subnet_is_routed_unless_it_overlaps_another_mesh() {
 }
 
 #[test]
+fn an_exit_is_idle_until_we_try_to_reach_it() {
+    let mut bench = Bench::new();
+    let b = bench.add_member(2, "b", |_| ());
+    let offer = AdvertisedRoute::exit(net("0.0.0.0/0"));
+    bench.naming.handle_advertised_routes(b.node(), vec![offer], &bench.others.members);
+    let state = |bench: &Bench| bench.naming.exits(bench.others.context())[0].state;
+    assert_eq!(state(&bench), ExitState::Idle);
+    bench.others.peers.need_session(&b.node(), bench.now);
+    assert_eq!(state(&bench), ExitState::Silent);
+}
+
+#[test]
 fn the_chosen_exit_stays_chosen_whatever_its_state() {
     let mut bench = Bench::new();
     let b = bench.add_member(2, "b", |_| ());

@@ -13,6 +13,8 @@ use wire::{Name, NodeId};
 pub enum ExitState {
     /// It is connected and forwards packets.
     Reached,
+    /// We have not chosen it, and need no session with it.
+    Idle,
     /// It does not answer.
     Silent,
     /// It is a member, but does not advertise itself as an exit.
@@ -70,7 +72,7 @@ impl Naming {
             ExitState::Reached => {
                 return problem.map(|problem| format!("{problem} Until then, choose another exit with `hopmesh exit use NODE`, or none with `hopmesh exit use none`."));
             }
-            ExitState::Silent => "does not answer",
+            ExitState::Idle | ExitState::Silent => "does not answer",
             ExitState::NotOffered => "is no longer an exit",
             ExitState::Gone => "is no longer a member of the network",
         };
@@ -80,14 +82,17 @@ impl Naming {
     }
 
     fn exit_view(&self, node: NodeId, context: Context<'_>) -> ExitView {
-        let is_reached =
-            context.peers.get(&node).is_some_and(|peer| peer.is_connected() && !peer.paths.is_overdue());
+        let peer = context.peers.get(&node);
+        let is_chosen = self.subnets.exit == Some(node);
+        let is_reached = peer.is_some_and(|peer| peer.is_connected() && !peer.paths.is_overdue());
         let state = if context.credentials(&node).is_none() {
             ExitState::Gone
         } else if !self.is_exit(&node) {
             ExitState::NotOffered
         } else if is_reached {
             ExitState::Reached
+        } else if !is_chosen && peer.is_some_and(|peer| !peer.is_connected() && !peer.is_missing()) {
+            ExitState::Idle
         } else {
             ExitState::Silent
         };
@@ -98,7 +103,7 @@ impl Naming {
             name,
             state,
             families: self.families_of(&node),
-            is_chosen: self.subnets.exit == Some(node),
+            is_chosen,
         }
     }
 
