@@ -34,12 +34,11 @@ impl Summary {
 
 impl AddOns {
     pub(super) fn ask(context: &Context<'_>) -> Self {
-        let gather = report::gather(context.network(), context.state_dir());
+        let gather = Self::gather(context.network(), context.state_dir());
         let run = || Some(Builder::new_current_thread().enable_all().build().ok()?.block_on(gather));
         // `status --watch` calls this inside a runtime, where no other one can start.
-        let services =
-            thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, run).ok()?.join().ok()?);
-        Self(services.unwrap_or_default())
+        thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, run).ok()?.join().ok()?)
+            .unwrap_or_default()
     }
 
     /// Like [`Self::ask`], without blocking the thread.

@@ -18,6 +18,7 @@ mod view;
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 
 use clap::Args;
 use cmdline::{Context, Failure};
@@ -25,7 +26,6 @@ use platform::terminal::Interruption;
 use serde_json::json;
 use tokio::net::TcpListener;
 
-use self::add_ons::Selection;
 use self::auth::Auth;
 use self::serve::{Shared, serve};
 use super::client::Daemon;
@@ -39,6 +39,22 @@ pub(super) struct Web {
     /// Port on 127.0.0.1 (default: a free one)
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
+}
+
+/// The network that the command line has selected.
+#[derive(Debug, Clone)]
+struct Selection {
+    network: String,
+    state_dir: Option<PathBuf>,
+    /// `hopmesh` with the options that select it.
+    program: String,
+}
+
+impl Selection {
+    fn new(context: &Context<'_>) -> Self {
+        let state_dir = context.state_dir().map(PathBuf::from);
+        Self { network: context.network().to_owned(), state_dir, program: context.program() }
+    }
 }
 
 impl Web {

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tonic::{Response, Status};
 
-use super::add_ons::{self, List, Selection};
+use super::Selection;
+use super::add_ons::{self, List};
 use crate::client::{self, Reconnecting};
 use crate::guest;
 

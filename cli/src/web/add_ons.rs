@@ -1,25 +1,14 @@
 //! The lists of add-ons. The node does not know them, so the console runs their commands, as a user would.
 
-use std::path::PathBuf;
-
-use cmdline::Context;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::Selection;
 use crate::add_ons::{AddOns, Summary};
 use crate::external;
 
 /// The fields of a share that the page gets. Its links are secret, and stay out of the browser.
 const SHARE_FIELDS: [&str; 6] = ["id", "name", "protocol", "state", "expires_unix", "visits"];
-
-/// The network that the command line has selected.
-#[derive(Debug, Clone)]
-pub(super) struct Selection {
-    network: String,
-    state_dir: Option<PathBuf>,
-    /// `hopmesh` with the options that select it.
-    pub(super) program: String,
-}
 
 /// The list of one add-on.
 #[derive(Debug, Clone, Copy, Deserialize, Serialize)]
@@ -29,13 +18,6 @@ pub(super) enum List {
     Topics,
     Wires,
     Workloads,
-}
-
-impl Selection {
-    pub(super) fn new(context: &Context<'_>) -> Self {
-        let state_dir = context.state_dir().map(PathBuf::from);
-        Self { network: context.network().to_owned(), state_dir, program: context.program() }
-    }
 }
 
 /// The lists whose programs are installed, and the problems of their services.

@@ -12,8 +12,8 @@ use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 
+use super::Selection;
 use super::action::Action;
-use super::add_ons::Selection;
 use super::auth::{Auth, AuthError, Resource, allowed_method};
 use super::view::Views;
 use crate::client::Reconnecting;

@@ -14,7 +14,7 @@ use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
-use super::add_ons::Selection;
+use super::Selection;
 use super::auth::Auth;
 use super::serve::{Shared, serve};
 use crate::Global;

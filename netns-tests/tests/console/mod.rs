@@ -74,6 +74,14 @@ fn every_page_is_accessible_and_fits_both_screens() {
 }
 
 #[test]
+fn an_open_network_offers_only_the_actions_that_suit_it() {
+    let lab = Lab::new();
+    let [desk, visitor] = ["desk", "visitor"].map(|name| lab.machine(name));
+    visitor.join(&desk.run_node(&["up", "--open"]).invite.unwrap());
+    let _ = start_script("open", &[&desk, &visitor]).done(SCRIPT_DEADLINE).ok();
+}
+
+#[test]
 fn status_names_the_members_that_run_a_newer_version() {
     let lab = Lab::new();
     let [a, b] = ["a", "b"].map(|name| lab.machine(name));

@@ -1,6 +1,7 @@
 // An admin's tasks, in a network that begins with one machine. Each effect is checked outside the console.
 
 import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
 import { eventually, finish, hopmesh, lab, run, Tab, tell } from "./browser.mjs";
 
 const tab = await Tab.open("desk");
@@ -16,8 +17,11 @@ await changeMachine();
 await publishService();
 await changeDns();
 await approveRouteAndUseExit();
+await offerRouteAndExit();
 await changePolicy();
+await changeRego();
 await filterLog();
+await reportOfflineRouter();
 await revokeMachines();
 await surviveRestart();
 await finish();
@@ -89,8 +93,12 @@ async function changeMachine() {
   await tab.confirm("Assign", { "IPv4 address": address });
   await eventually(() => run("desk", ["ping", "-c1", "-W1", address]));
   await tab.press("Edit tags");
+  hopmesh("desk", "tag nas server shared");
+  await tab.see("shared");
   await tab.confirm("Save", { Tags: "backup, server" });
-  await eventually(() => assert.deepEqual(machine("nas").tags, ["backup", "server"]));
+  await eventually(() => assert.deepEqual(machine("nas").tags, ["backup", "server", "shared"]));
+  await tab.press("Ping");
+  await tab.see("nas answered in");
   for (const [verb, role] of Object.entries({ Promote: "admin", Demote: "member" })) {
     await tab.press(verb);
     await tab.confirm(verb);
@@ -122,6 +130,11 @@ async function changeDns() {
   await tab.press("Add a name server");
   await tab.confirm("Save", { Domain: "corp.example", Servers: "nas" });
   assert.equal(hopmesh("desk", "dns list").entries.length, 2);
+  await tab.row("corp.example").waitFor();
+  await tab.press("Add a name server");
+  await tab.submit("Save", { Domain: "Corp.example.", Servers: "desk" });
+  await tab.see("already has name servers");
+  await page.keyboard.press("Escape");
   for (const name of ["intranet", "corp.example"]) {
     await tab.press("Remove", tab.row(name));
     await tab.confirm("Remove");
@@ -143,6 +156,33 @@ async function approveRouteAndUseExit() {
   await tab.press("Stop using");
   await tab.confirm("Stop using");
   assert.equal(hopmesh("desk", "status").exit, null);
+}
+
+async function offerRouteAndExit() {
+  const Subnet = "192.168.200.0/24";
+  const router = () => hopmesh("desk", "route list").routes.find(({ prefix }) => prefix === Subnet)?.routers[0];
+  await tab.press("Advertise a subnet");
+  await tab.confirm("Advertise", { Subnet });
+  for (const verb of ["Approve", "Reject"]) {
+    await tab.press(verb, tab.row(Subnet));
+    await tab.confirm(verb);
+    assert.equal(router().is_approved, verb === "Approve");
+  }
+  await tab.press("Advertise a subnet");
+  await tab.submit("Advertise", { Subnet });
+  await tab.see("already advertises");
+  await page.keyboard.press("Escape");
+  await tab.press("Withdraw", tab.row(Subnet));
+  await tab.confirm("Withdraw");
+  await eventually(() => assert.equal(router(), undefined));
+
+  await tab.press("Offer this machine");
+  await tab.confirm("Offer");
+  await tab.load("/machines/desk", "It is an exit");
+  await tab.follow("Routes");
+  await tab.press("Stop being an exit");
+  await tab.confirm("Stop");
+  assert.equal(hopmesh("desk", "status").is_exit, false);
 }
 
 async function changePolicy() {
@@ -203,6 +243,33 @@ async function changePolicy() {
   await tab.see("2 of 2 machines apply");
 }
 
+async function changeRego() {
+  const set = (text) => {
+    writeFileSync(`${lab.folder}/teams.rego`, text);
+    hopmesh("desk", `policy set ${lab.folder}/teams.rego`);
+  };
+  set("package hopmesh\n");
+  await tab.follow("Access");
+  await tab.press("teams.rego");
+  await tab.fill({ "Text of teams.rego": "package hopmesh\nallow if {" });
+  await tab.see("Go to line 2");
+  await tab.fill({ "Text of teams.rego": "package hopmesh\nallow := true\n" });
+  // The draft must survive if another admin removes the document.
+  set("");
+  await tab.press("Replace it with my text");
+  await tab.press("Review and sign");
+  await tab.confirm("Sign and apply");
+  await eventually(connect);
+}
+
+async function reportOfflineRouter() {
+  hopmesh("nas", "down");
+  await tab.follow("Overview");
+  await tab.see("No router is online for 192.168.9.0/24");
+  await tab.follow("Show routes");
+  await tab.see("Offline");
+}
+
 async function filterLog() {
   await tab.follow("Log");
   await tab.see("Created the network");
@@ -226,8 +293,12 @@ async function revokeMachines() {
 }
 
 async function surviveRestart() {
+  await tab.load("/access", "In force");
   tell("stop the daemon");
   await tab.see("This page is out of date", "is not running");
+  await tab.fill({ "Text of access.toml": 'default = "deny"' });
+  await page.getByLabel("Preview").getByRole("alert").waitFor();
   tell("start the daemon");
   await page.getByText("This page is out of date").waitFor({ state: "hidden" });
+  await page.getByLabel("Preview").getByRole("alert").waitFor({ state: "hidden" });
 }

@@ -20,13 +20,14 @@ export const REACHES = {
 export function describeNetwork(status, listed) {
   const peers = new Map(status.peers.map((peer) => [peer.id, peer]));
   const machines = listed.map((machine) => describeMachine(machine, peers.get(machine.id)));
+  const offline = new Set(machines.filter(({ reach }) => reach === "offline").map(({ id }) => id));
   const isAdmin = status.node.roles.includes("admin") && !status.is_revoked;
   const canAdminister = isAdmin && hasKey;
   // Public members of an open network have no guests or routes of their own.
   const canOffer = hasKey && !status.is_revoked && !status.node.roles.includes("public");
   const hasRootKey = machines.some((machine) => machine.is_self && machine.has_root_key);
   const domain = status.dns?.domain ?? `${status.network.name}.internal`;
-  return { status, machines, domain, isAdmin, canAdminister, canOffer, hasRootKey };
+  return { status, machines, offline, domain, isAdmin, canAdminister, canOffer, hasRootKey };
 }
 
 export function describePresence(machine) {

@@ -91,14 +91,16 @@ function Question() {
 }
 
 function History() {
-  const { canAdminister } = useNetwork();
+  const { canAdminister, status } = useNetwork();
+  // A private network allowed everything before its first version. An open one never did.
+  const hasEarlierRules = ({ parents }) => parents.length === 1 || (parents.length === 0 && !status.network.admission);
   const [count, setCount] = useState(VERSIONS_STEP);
   const difference = (line) => html`<div class=${{ "+": "good", "-": "bad" }[line[0]]}>${clean(line)}</div>`;
   const changes = (version) => html`
     <div class="differences">${version.changes.map(difference)}</div>
     ${version.follows_gap && html`<small>The version before this one is missing.</small>`}`;
   const buttons = (version) => html`
-    ${version.parents.length <= 1 && !version.follows_gap && html`<button onClick=${() => undo(version).catch(reportFailure)}>Undo</button>`}
+    ${hasEarlierRules(version) && !version.follows_gap && html`<button onClick=${() => undo(version).catch(reportFailure)}>Undo</button>`}
     <button onClick=${() => restore(version).catch(reportFailure)}>Restore</button>`;
   const columns = [
     {

@@ -18,9 +18,10 @@ const idOf = ({ name, kind, value }) => [name, kind, value].join();
 
 export function Dns() {
   const { status, domain } = useNetwork();
+  const line = (text) => html`<div><${Message} text=${text} /></div>`;
   const facts = {
     Domain: html`<${Copy} text=${domain} />`,
-    "This machine": html`<${Message} text=${status.dns?.host_resolver ?? "runs no DNS server"} />`,
+    "This machine": (status.dns?.host_resolver ?? "runs no DNS server").split("; ").map(line),
   };
   const lists = ({ entries, ignored_by }) => html`
     ${
@@ -94,6 +95,14 @@ function removeRecord({ name, kind, value }) {
   });
 }
 
+// The daemon would replace the servers that a domain already has.
+async function refuseIfForwarded(domain) {
+  const { entries } = await act("dns");
+  if (entries.some(({ kind, name }) => kind === "forward" && name === domain.toLowerCase().replace(/\.$/, ""))) {
+    throw new Error(`${domain} already has name servers. Edit its entry to add one.`);
+  }
+}
+
 function forward({ name, value }) {
   ask({
     title: "Name servers of a domain",
@@ -103,7 +112,10 @@ function forward({ name, value }) {
       <${Field} label="Servers" name="servers" defaultValue=${value} required pattern=".*[^ ,].*"
         hint="Up to three machines, mesh addresses, or addresses in approved subnets." />`,
     verb: "Save",
-    submit: ({ domain, servers }) => act("forward_domain", { domain, servers: words(servers) }),
+    submit: async ({ domain, servers }) => {
+      if (name === undefined) await refuseIfForwarded(domain);
+      return act("forward_domain", { domain, servers: words(servers) });
+    },
     done: "Saved the name servers",
   });
 }

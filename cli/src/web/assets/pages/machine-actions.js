@@ -3,7 +3,7 @@
 import { html } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
 import { navigate } from "../router.js";
-import { act } from "../server.js";
+import { act, view } from "../server.js";
 import { words } from "../text.js";
 import { ask } from "../ui/dialog.js";
 import { Field, NAME } from "../ui/form.js";
@@ -22,7 +22,7 @@ export function MachineActions({ machine }) {
   const button = (text, change) => html`<button onClick=${() => change(machine, status)}>${text}</button>`;
   return html`
     ${mayRename && button("Rename", rename)}
-    ${isNode && maySign && button("Assign address", assign)}
+    ${isNode && isInvited && maySign && button("Assign address", assign)}
     ${isInvited && maySign && button("Edit tags", tag)}
     ${hasRootKey && isInvited && role === "member" && button("Promote", promote)}
     ${hasRootKey && role === "admin" && !machine.has_root_key && button("Demote", demote)}
@@ -59,7 +59,14 @@ function tag(machine) {
     text: "The access policy uses tags, so this can change what the machine reaches.",
     content: html`<${Field} label="Tags" name="tags" defaultValue=${machine.tags.join(", ")} hint="Separated by commas." />`,
     verb: "Save",
-    submit: ({ tags = "" }) => act("tag", { machine: machine.id ?? machine.ipv6, tags: words(tags) }),
+    submit: async ({ tags = "" }) => {
+      // Apply only the user's changes, because another admin may have made some meanwhile.
+      const latest = (await view("machines")).machines.find(({ addresses }) => addresses.includes(machine.ipv6));
+      const typed = words(tags);
+      const kept = (latest ?? machine).tags.filter((tag) => typed.includes(tag) || !machine.tags.includes(tag));
+      const added = typed.filter((tag) => !machine.tags.includes(tag) && !kept.includes(tag));
+      return act("tag", { machine: machine.id ?? machine.ipv6, tags: [...kept, ...added] });
+    },
     done: `Saved the tags of ${machine.name}`,
   });
 }

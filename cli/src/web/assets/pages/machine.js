@@ -93,7 +93,6 @@ function NodePath({ machine }) {
   const node = useView("mesh").data?.nodes.find(({ id }) => id === machine.id);
   const link = ({ node, rtt_ms }) => html`<span><${MachineLink} name=${node} /> ${delay(rtt_ms)}</span>`;
   const facts = {
-    "Its NAT": node?.nat?.summary,
     Anchor: node?.is_anchor && "Others can reach it from anywhere.",
     "Its direct links": node?.links.length > 0 && html`<span class="links">${node.links.map(link)}</span>`,
   };
@@ -103,6 +102,7 @@ function NodePath({ machine }) {
       "Listens on": status.listen.join(", "),
       Interface: status.interface?.name,
       Proxy: status.proxy,
+      NAT: node?.nat?.summary,
     };
     return html`<${Card} title="Connectivity"><${Facts} of=${{ ...own, ...facts }} /><//>`;
   }
@@ -113,7 +113,7 @@ function NodePath({ machine }) {
 function Why({ machine, moreFacts }) {
   const attempt = ({ strategy, result, probes, age_s }) =>
     `${strategy}: ${result} (${count(probes, "probe")}, ${duration(age_s)} ago)`;
-  const explain = ({ path, reason, shaping, local_nat, attempts, advice }) => {
+  const explain = ({ path, reason, shaping, local_nat, remote_nat, attempts, advice }) => {
     const facts = {
       Path: describePath(machine),
       Why: html`<${Message} text=${reason ?? ""} /> ${CHOICES[shaping?.choice]}`,
@@ -122,6 +122,7 @@ function Why({ machine, moreFacts }) {
       MTU: path?.mtu,
       "Last attempt": attempts.length > 0 && attempt(attempts[0]),
       "Our NAT": local_nat?.summary,
+      "Its NAT": remote_nat?.summary,
       ...moreFacts,
     };
     return html`<${Facts} of=${facts} />${advice.map((text) => html`<${Notice} tone="info" text=${text} />`)}`;
@@ -150,7 +151,8 @@ function Charts({ machine }) {
 
 function Offers({ machine }) {
   const isIts = ({ id }) => id === machine.id;
-  const isExit = useView("exits").data?.exits.some(isIts);
+  const { exits = [], is_exit } = useView("exits").data ?? {};
+  const isExit = machine.is_self ? is_exit : exits.some((exit) => isIts(exit) && exit.state !== "not-an-exit");
   return html`
     <${Card} title="Services">
       <${Loaded} from=${useView("services")}>

@@ -26,7 +26,8 @@ export function Overview() {
   const notice = ({ url, action, ...content }) =>
     html`<${Notice} key=${content.title} ...${content}>${url && html`<a class="button" href=${url}>${action}</a>`}<//>`;
   const isAllKnown = services && routes && addOns && !network.error;
-  const health = isAllKnown && problems.length === 0 && html`<${State} tone="good" text="No problems" />`;
+  const health =
+    isAllKnown && problems.every(({ tone }) => tone === "info") && html`<${State} tone="good" text="No problems" />`;
   return html`
     <${Page} title="Overview" lead="The network ${status.network.name}, as ${status.node.name} sees it." actions=${health}>
       <div class="stack" aria-live="polite">${problems.map(notice)}${step && notice({ tone: "info", ...step })}</div>
@@ -45,9 +46,13 @@ function splitProblem(sentence) {
 }
 
 // Things that need attention, although this machine works.
-function findings({ status, isAdmin }, services, routes) {
+function findings({ status, isAdmin, offline }, services, routes) {
   const down = services.filter((service) => !isHealthy(service)).map(({ name }) => name);
   const waiting = routersOf(routes).filter((router) => !router.is_approved);
+  const cutOff = routes.filter(({ routers }) => {
+    const approved = routers.filter((router) => router.is_approved);
+    return approved.length > 0 && approved.every(({ id }) => offline.has(id));
+  });
   const newer = status.newer_version;
   return [
     down.length > 0 && {
@@ -57,11 +62,18 @@ function findings({ status, isAdmin }, services, routes) {
       url: "/services",
       action: "Show services",
     },
+    cutOff.length > 0 && {
+      tone: "warning",
+      title: `No router is online for ${abridged(cutOff.map(({ prefix }) => prefix))}`,
+      text: "Start the router, or advertise the subnet on a second machine.",
+      url: "/routes",
+      action: "Show routes",
+    },
     isAdmin &&
       waiting.length > 0 && {
         tone: "info",
         title: `Waiting for approval: ${abridged(waiting.map(({ route, node }) => `${route.prefix} via ${node}`))}`,
-        text: "Members use a route only after an admin has approved it.",
+        text: "Members use a route only after an admin has approved it. Only its router can withdraw the request.",
         url: "/routes",
         action: "Review routes",
       },

@@ -28,15 +28,15 @@ const TEST_DELAY_MS = 400;
 const CHANGES_MAX = 5;
 
 export function Policy() {
-  const [chosen, choose] = useState(RULES);
+  const [name, choose] = useState(RULES);
   const content = ({ documents }) => {
-    const names = Object.keys(documents);
-    const name = names.includes(chosen) ? chosen : RULES;
+    // The open document may have a draft, so it stays if another admin removes it.
+    const names = [...new Set([...Object.keys(documents), name])];
     const choice = (other) =>
       html`<button aria-pressed=${other === name} onClick=${() => choose(other)}>${other}</button>`;
     return html`
       ${names.length > 1 && html`<div class="actions" role="group" aria-label="Document">${names.map(choice)}</div>`}
-      <${Document} key=${name} name=${name} signed=${documents[name]} />`;
+      <${Document} key=${name} name=${name} signed=${documents[name] ?? ""} exists=${name in documents} />`;
   };
   return html`<${Loaded} from=${useQuery("policy")}>${content}<//>`;
 }
@@ -64,15 +64,18 @@ export async function loadExample(name) {
   return response.text();
 }
 
-function Document({ name, signed }) {
+function Document({ name, signed, exists }) {
   const { canAdminister, status } = useNetwork();
-  const [edit, setEdit] = useDraft(`${status.network.id}/${name}`);
+  const [draft, setEdit] = useDraft(`${status.network.id}/${name}`);
+  // After a demotion, the draft must not hide the policy that is in force.
+  const edit = canAdminister ? draft : null;
   const base = edit?.base ?? signed;
   const setText = (text) => setEdit(text === base ? null : { document: name, base, text });
   const tested = useTest(edit, signed);
   // The lines of failures and warnings are those of the rules, after any merge.
   const hasLines = tested?.error || (name === RULES && base === signed);
   const findings = findingsOf(tested ?? {}).map((it) => ({ ...it, line: hasLines ? lineOf(it.text) : undefined }));
+  const state = exists ? "In force." : "Removed.";
   const textarea = useRef();
   const sign = () => review("Sign this policy?", edit, () => setEdit(null)).catch(reportFailure);
   const buttons = html`
@@ -85,7 +88,7 @@ function Document({ name, signed }) {
     <//>`;
   return html`
     <div class="policy">
-      <${Card} title=${name} lead=${edit ? "Edited, and not signed yet." : "In force."} actions=${canAdminister && buttons}>
+      <${Card} title=${name} lead=${edit ? "Edited, and not signed yet." : state} actions=${canAdminister && buttons}>
         <${Editor} element=${textarea} label="Text of ${name}" language=${name === RULES ? "toml" : "rego"}
           text=${edit?.text ?? signed} findings=${findings} onInput=${canAdminister && setText} />
       <//>
@@ -127,6 +130,7 @@ function useDraft(key) {
 // The latest result of testing the edit: `{effect}` or `{error}`.
 function useTest(edit, signed) {
   const [result, setResult] = useState();
+  const isDaemonDown = Boolean(useNetwork().error);
   useEffect(() => {
     if (!edit) return setResult();
     let isLatest = true;
@@ -139,7 +143,7 @@ function useTest(edit, signed) {
       isLatest = false;
       clearTimeout(timer);
     };
-  }, [edit, signed]);
+  }, [edit, signed, isDaemonDown]);
   return result;
 }
 
@@ -164,15 +168,13 @@ function Effect({ changes, changes_omitted, expectations, failures, is_unchanged
       <span class="badge ${is_gained ? "good" : "bad"}">${is_gained ? "Gained" : "Lost"}</span>
       <div>${names(sources)} → ${names(destinations)}<small>${ports}</small></div>
     </li>`;
-  // A gain is the greater risk, so losses must not push it out of sight.
-  const ordered = changes.toSorted((one, other) => other.is_gained - one.is_gained);
   const total = changes.length + changes_omitted;
   return html`
     ${total === 0 && html`<p>No machine gains or loses access.</p>`}
     ${
       total > 0 &&
       html`
-      <ul class="changes">${(isComplete ? ordered : ordered.slice(0, CHANGES_MAX)).map(item)}</ul>
+      <ul class="changes">${(isComplete ? changes : changes.slice(0, CHANGES_MAX)).map(item)}</ul>
       <p>
         <button type="button" onClick=${() => setComplete(!isComplete)}>
           ${isComplete ? "Show less" : `Show ${count(changes.length, "change")} in full`}

@@ -2,7 +2,7 @@
 
 import { html } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
-import { act, hasKey, useView } from "../server.js";
+import { act, hasKey, useView, view } from "../server.js";
 import { ask } from "../ui/dialog.js";
 import { Badges, Card, Copy, Loaded, MachineLink, Page, State } from "../ui/elements.js";
 import { Field } from "../ui/form.js";
@@ -10,7 +10,7 @@ import { actionColumn, Table } from "../ui/table.js";
 
 export function Routes() {
   const { status, canOffer } = useNetwork();
-  const button = canOffer && html`<button onClick=${() => advertise(status.node.name)}>Advertise a subnet</button>`;
+  const button = canOffer && html`<button onClick=${() => advertise(status.node)}>Advertise a subnet</button>`;
   return html`
     <${Page} title="Routes" lead="Reach devices that do not run Hopmesh, and the internet, through a member.">
       <${Card} title="Subnets" lead="A machine advertises its subnet, and an admin approves it." actions=${button}>
@@ -27,7 +27,8 @@ export function routersOf(routes) {
 }
 
 export function RouteTable({ rows, empty }) {
-  const { canAdminister, status } = useNetwork();
+  const network = useNetwork();
+  const { canAdminister, status } = network;
   const buttons = (it) => html`
     ${canAdminister && !it.is_approved && html`<button class="primary" onClick=${() => approve(it)}>Approve</button>`}
     ${canAdminister && it.is_approved && html`<button onClick=${() => reject(it)}>Reject</button>`}
@@ -39,28 +40,26 @@ export function RouteTable({ rows, empty }) {
         html`<${Copy} text=${it.route.prefix} />${it.behind && html`<small>Translated to ${it.behind}</small>`}`,
     },
     { title: "Router", cell: (it) => html`<${MachineLink} name=${it.node} />` },
-    { title: "State", cell: (it) => html`<${State} ...${routerState(it, status.node.id)} />` },
+    { title: "State", cell: (it) => html`<${State} ...${routerState(it, network)} />` },
     hasKey && actionColumn(buttons),
   ];
   return html`<${Table} columns=${columns} rows=${rows} id=${(it) => it.route.prefix + it.id} empty=${empty} />`;
 }
 
-function routerState({ id, node, route, is_approved, is_advertised, problem }, ownId) {
+function routerState({ id, node, route, is_approved, is_advertised, problem }, { status, offline }) {
   if (!is_approved) return { tone: "warning", text: "Needs approval" };
+  if (offline.has(id)) return { tone: "bad", text: "Offline" };
   if (!is_advertised) return { text: "Approved, but not advertised", detail: route.reason };
   if (problem) return { tone: "bad", text: "Cannot forward", detail: problem };
   if (route.state === "rejected") return { tone: "warning", text: "Not used by this machine", detail: route.reason };
-  if (id === ownId || route.via === node) return { tone: "good", text: "Active" };
+  if (id === status.node.id || route.via === node) return { tone: "good", text: "Active" };
   return { text: "Standby", detail: route.reason };
 }
 
 function Exits({ exits, is_exit, allow_lan }) {
-  const { status, canOffer } = useNetwork();
+  const { status, canOffer, offline } = useNetwork();
   const own = status.node.name;
   const selected = exits.find((exit) => exit.is_selected);
-  const state = ({ state, problem, is_selected }) => html`
-    <${State} tone=${state === "reachable" && !problem ? "good" : "bad"} detail=${problem}
-      text=${state.replaceAll("-", " ") + (is_selected ? ", in use" : "")} />`;
   const choice = (exit) => {
     if (exit.is_selected) return html`<button onClick=${stopUsingExit}>Stop using</button>`;
     return exit.id !== status.node.id && html`<button onClick=${() => selectExit(exit, status)}>Use</button>`;
@@ -71,7 +70,7 @@ function Exits({ exits, is_exit, allow_lan }) {
       title: "Forwards",
       cell: (it) => html`<${Badges} of=${[it.ipv4 && "IPv4", it.ipv6 && "IPv6"].filter(Boolean)} />`,
     },
-    { title: "State", cell: state },
+    { title: "State", cell: (it) => html`<${State} ...${exitState(it, offline)} />` },
     hasKey && actionColumn(choice),
   ];
   const sender = status.is_userspace ? `The proxy of ${own}` : own;
@@ -85,15 +84,36 @@ function Exits({ exits, is_exit, allow_lan }) {
     <//>`;
 }
 
+function exitState({ id, state, problem, is_selected }, offline) {
+  if (state === "idle" && offline.has(id)) return { tone: "bad", text: "Offline", detail: problem };
+  if (state === "idle") return { text: "Not connected", detail: problem };
+  const text = state.replaceAll("-", " ") + (is_selected ? ", in use" : "");
+  return { tone: state === "reachable" && !problem ? "good" : "bad", text, detail: problem };
+}
+
 function advertise(own) {
   ask({
-    title: `Advertise a subnet behind ${own}`,
+    title: `Advertise a subnet behind ${own.name}`,
     text: "When the route is approved, members reach the subnet's devices through this machine.",
     content: html`<${Field} label="Subnet" name="prefix" placeholder="192.168.1.0/24" required />`,
     verb: "Advertise",
-    submit: (values) => act("advertise_route", values),
+    submit: async ({ prefix }) => {
+      // The daemon would replace that route, and so drop the settings that this form lacks.
+      const isSame = (it) => it.id === own.id && it.is_advertised && it.route.prefix === canonical(prefix);
+      if (routersOf((await view("routes")).routes).some(isSame)) {
+        throw new Error(`This machine already advertises ${prefix}. To change the route, withdraw it first.`);
+      }
+      return act("advertise_route", { prefix });
+    },
     done: "Advertised the subnet",
   });
+}
+
+// Writes an IPv6 prefix as the daemon does (RFC 5952).
+function canonical(prefix) {
+  const [address, length] = prefix.split("/");
+  const url = `http://[${address}]`;
+  return URL.canParse(url) ? `${new URL(url).hostname.slice(1, -1)}/${length}` : prefix;
 }
 
 function approve({ id, node, route: { prefix } }) {
