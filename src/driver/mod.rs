@@ -510,7 +510,10 @@ impl Driver {
     }
 
     fn handle_node_event(&mut self, event: overlay::Event) {
-        events::log(&event);
+        // New keys always revoke the old ones, so the user need not act. A failed rotation logs its own error.
+        if self.rotation.is_idle() || !matches!(event, overlay::Event::SelfRevoked) {
+            events::log(&event);
+        }
         if let overlay::Event::Certified(name) = &event {
             self.services.handle_certificate(&mut self.node, name);
         }

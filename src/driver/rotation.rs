@@ -69,6 +69,11 @@ impl KeyRotation {
         self.streams = settings.stream.clone();
     }
 
+    /// Whether no replacement is under way.
+    pub(super) fn is_idle(&self) -> bool {
+        matches!(self.state, State::Idle)
+    }
+
     /// Whether the node must start again to use its new keys.
     pub(super) fn is_agreed(&self) -> bool {
         matches!(self.state, State::Agreed)
@@ -81,7 +86,7 @@ impl KeyRotation {
         directory: &StateDirectory,
         invite: Option<Invite>,
     ) -> Result<Pending<Rotated>, CallError> {
-        if !matches!(self.state, State::Idle) {
+        if !self.is_idle() {
             let message = "new keys were already requested from an admin: wait for the answer";
             return Err(CallError::new(CallErrorKind::Precondition, message));
         }

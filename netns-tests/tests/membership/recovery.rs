@@ -148,4 +148,6 @@ fn new_keys_keep_name_and_addresses_and_old_keys_are_refused() {
     b.kill();
     b.up();
     b.must_ping(founder.v4.into());
+    rotate(&c, &third, Some(&a.invite(&["--replace", "c"])), [&a, &b]);
+    assert!(!c.stop().stderr.contains("this machine was revoked"), "the log must not advise leaving");
 }
