@@ -14,7 +14,7 @@ use crate::driver::{self, Launch, StartParams};
 use crate::store::IN_MEMORY;
 
 /// The tables of the settings that only `hopmeshd` has a use for.
-const DAEMON_TABLES: [&str; 5] = ["log", "metrics", "proxy", "service", "viewers"];
+const DAEMON_TABLES: [&str; 6] = ["log", "metrics", "proxy", "service", "speedtest", "viewers"];
 
 /// Describes a node before it starts.
 ///
