@@ -203,12 +203,15 @@ impl Members {
         self.needs_review = true;
     }
 
-    /// Removes the facts that are no longer accepted, or whose records a quota has displaced. Returns their keys.
-    /// `unix_s` is the network time, if we can trust it.
-    pub(crate) fn prune_invites(&mut self, is_held: impl Fn(&Key) -> bool, unix_s: Option<u64>) -> Vec<Key> {
+    /// Removes the facts that are outdated or no longer accepted, or whose records a quota has displaced. Returns their keys.
+    pub(crate) fn prune_invites(
+        &mut self,
+        is_held: impl Fn(&Key) -> bool,
+        is_outdated: impl Fn(&KnownInvite) -> bool,
+    ) -> Vec<Key> {
         let mut obsolete = vec![];
         for (id, invite) in &self.invites {
-            let is_outdated = unix_s.is_some_and(|unix_s| !is_remembered(invite.terms(), unix_s));
+            let is_outdated = is_outdated(invite);
             let stays =
                 |key: &Key, fact| !is_outdated && is_held(key) && self.accepts_fact(&key.owner, id, fact);
             let gone = invite.facts.iter().filter(|(key, fact)| !stays(key, fact));

@@ -90,7 +90,9 @@ impl Membership {
         // Without a peer to correct it, our clock may be wrong.
         let trusts_clock = !context.peers.is_alone() || self.members.iter().nth(1).is_none();
         let void = self.void_facts(context);
-        obsolete.extend(self.members.prune_invites(is_held, trusts_clock.then_some(context.unix_s)));
+        obsolete.extend(
+            self.members.prune_invites(is_held, |invite| trusts_clock && is_outdated(invite, context)),
+        );
         for (id, fact) in void {
             self.restate(id, fact);
         }
@@ -206,4 +208,13 @@ impl Membership {
         self.push(MembershipOutput::Write(StateFile::Records));
         Ok(view)
     }
+}
+
+/// Whether to forget an invite. The network time decides, so that all nodes hold the same records. But a provisional
+/// membership would end with them, and peers whose wrong clocks outvote ours must not cause that.
+fn is_outdated(invite: &KnownInvite, context: &Context<'_>) -> bool {
+    let is_outdated_at = |unix_s| !is_remembered(invite.terms(), unix_s);
+    // Also after a confirmation or a cancellation, which other nodes may still have to learn.
+    let has_admitted = invite.facts().any(|(_, fact)| matches!(fact, InviteFact::Provisional(_)));
+    is_outdated_at(context.unix_s) && (!has_admitted || is_outdated_at(context.system_s))
 }

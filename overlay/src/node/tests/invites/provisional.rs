@@ -215,3 +215,19 @@ fn ephemeral_machines_with_a_reusable_invite_leave_only_counts() {
     assert_eq!((state(&lab, 0, &invite), held(&lab, 0)), ((InviteState::Open, 7), before + 2));
     assert!(!lab.machines[1].events.iter().any(|event| matches!(event, Event::Epoch(_))));
 }
+
+#[test]
+fn peers_with_wrong_clocks_do_not_end_a_provisional_membership() {
+    const YEAR_S: i64 = 365 * 24 * 3600;
+    for ahead_s in [-50 * YEAR_S, YEAR_S] {
+        let mut lab = Lab::with(&["b", "c", "d"]);
+        let invite = invite_and_sleep(&mut lab, &with_uses(None));
+        let nas = join(&mut lab, &invite, "nas");
+        for ahead_s in [ahead_s, 0] {
+            [2, 3].into_iter().for_each(|at| lab.set_clock(at, ahead_s));
+            lab.run(120 * SECOND);
+        }
+        wake(&mut lab);
+        assert!(!is_provisional(&lab, nas), "clocks were {ahead_s} s ahead");
+    }
+}
