@@ -36,7 +36,7 @@ pub(crate) const PROBE_ALL_EVERY: u32 = 4;
 /// trips, and short enough to follow a peer that has moved within a second.
 pub const CHALLENGE_TIME: Duration = Duration::from_millis(300);
 /// When the round trip is known, the limit is one and a half round trips plus this margin. If the answer arrives later
-/// still, we have merely moved from one working path to another.
+/// still, we have merely moved from one working path to another, and may have counted one loss too many.
 pub(crate) const CHALLENGE_MARGIN: Duration = Duration::from_millis(100);
 /// While neither path has answered and the peer keeps sending, both are probed again at this interval: an answer may
 /// have gone to our previous address.
@@ -91,6 +91,9 @@ pub(crate) const CHOICE_ROUND: Duration = PROBE_TIMEOUT;
 pub(crate) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(5);
 /// So many of the latest 64 probes may be lost on a good path.
 pub(crate) const LOSSES_BY_CHANCE: u32 = 2;
+/// For this long after a lossy direct path was replaced, the next direct path starts with its losses. If that one is
+/// clean, packets stay on a detour until it has answered 64 probes.
+pub(crate) const INHERITED_LOSS_LIFE: Duration = Duration::from_secs(30);
 /// The cost of a path that loses all probes: one per cent counts like 10 ms.
 pub(crate) const LOSS_COST: Duration = Duration::from_secs(1);
 /// A lossy primary path gives way to another, and a stalled one to its fallback, only after this many unanswered retries.

@@ -23,7 +23,7 @@ mod uplinks;
 
 use crate::candidates::Candidates;
 use crate::limits::{
-    CHALLENGE_TIME, DETOUR_PROBES_MIN, LOSSES_BY_CHANCE, PATIENT_RETRIES, PROBE_ACTIVE_INTERVAL, PROBES_MAX,
+    CHALLENGE_TIME, LOSSES_BY_CHANCE, PATIENT_RETRIES, PROBE_ACTIVE_INTERVAL, PROBES_MAX,
     TRAFFIC_CHECK_ACTIVE,
 };
 use crate::unverified::UnverifiedAddressBudget;
@@ -99,6 +99,10 @@ pub struct Paths {
     failed_challengers: VecDeque<(Remote, Instant)>,
     /// A circuit to the peer, either in use or as a fallback.
     circuit: Option<Remote>,
+    /// Whether it has answered since the primary path last became overdue.
+    has_circuit_answered: bool,
+    /// The circuit on which the peer has last sent. We keep it open: a peer that has just moved would miss its closing.
+    peer_circuit: Option<Remote>,
     /// A TCP stream that may lead to the peer.
     stream: Option<Remote>,
     queue: VecDeque<Remote>,
@@ -166,15 +170,21 @@ impl Paths {
     /// Whether at least one answer from the primary path is overdue.
     #[must_use]
     pub fn is_overdue(&self) -> bool {
-        self.primary
-            .is_some_and(|p| matches!(p.liveness, Liveness::Suspect { unanswered, .. } if unanswered > 0))
+        self.overdue_answers() > 0
     }
 
-    /// Whether more than one answer is overdue, so that the alternatives have had a chance to answer too.
+    /// Whether no circuit has answered within one retry of the primary path, or one has answered but has not taken over
+    /// after all retries that a lossy path gets.
     #[must_use]
-    pub fn is_silent(&self) -> bool {
-        self.primary
-            .is_some_and(|p| matches!(p.liveness, Liveness::Suspect { unanswered, .. } if unanswered > 1))
+    pub fn is_circuit_silent(&self) -> bool {
+        self.overdue_answers() > if self.has_circuit_answered { PATIENT_RETRIES } else { 1 }
+    }
+
+    fn overdue_answers(&self) -> u32 {
+        match self.primary.map(|primary| primary.liveness) {
+            Some(Liveness::Suspect { unanswered, .. }) => unanswered,
+            Some(Liveness::Alive { .. }) | None => 0,
+        }
     }
 
     /// The circuit to the peer, if there is one.
@@ -237,7 +247,7 @@ impl Paths {
 
     /// There is a circuit to the peer. It is probed and kept as a fallback.
     pub fn handle_circuit(&mut self, circuit: Remote) {
-        self.circuit = Some(circuit);
+        (self.circuit, self.has_circuit_answered) = (Some(circuit), false);
         self.note_detour(circuit);
         self.queue.push_back(circuit);
     }
@@ -247,6 +257,7 @@ impl Paths {
         match remote {
             Remote::Circuit(_) => {
                 self.circuit.get_or_insert(remote);
+                self.peer_circuit = Some(remote);
                 self.note_detour(remote);
             }
             Remote::Stream(_) => _ = self.stream.get_or_insert(remote),
@@ -260,10 +271,11 @@ impl Paths {
         }
     }
 
-    /// Whether this is the primary path, the path for packets, or a fallback.
+    /// Whether this is the primary path, the path for packets, or a fallback of either side.
     #[must_use]
     pub fn uses(&self, remote: Remote) -> bool {
-        [self.primary(), self.data_path(), self.circuit, self.stream].contains(&Some(remote))
+        [self.primary(), self.data_path(), self.circuit, self.peer_circuit, self.stream]
+            .contains(&Some(remote))
     }
 
     /// A stream to a possible address of the peer is open.
@@ -280,7 +292,9 @@ impl Paths {
 
     /// A circuit or a stream is closed. Returns whether it was the primary path.
     pub fn handle_gone(&mut self, remote: Remote) -> bool {
+        self.has_circuit_answered &= self.circuit != Some(remote);
         self.circuit.take_if(|circuit| *circuit == remote);
+        self.peer_circuit.take_if(|circuit| *circuit == remote);
         self.stream.take_if(|stream| *stream == remote);
         self.queue.retain(|queued| *queued != remote);
         self.challenge.take_if(|challenge| challenge.remote == remote);
@@ -309,13 +323,17 @@ impl Paths {
         let round_trip = now.saturating_duration_since(probe.sent);
         let is_primary = self.primary() == Some(remote);
         let is_better = self.primary.is_none_or(|primary| remote.rank() > primary.remote.rank());
-        let is_needed = is_better || self.gives_way_to(remote);
+        let is_needed = is_better || self.overdue_answers() >= self.retries_before_switch_to(remote);
+        let was_awaited = self.awaits_answer();
+        self.has_circuit_answered |= self.circuit == Some(remote);
         if is_primary || is_needed {
             self.promote(remote, Some(round_trip), now);
         }
         if let Some(primary) = self.primary.as_mut().filter(|primary| primary.remote == remote) {
             primary.quality.note_round_trip(round_trip);
-            if is_primary {
+            // An answer counts if one was awaited, or if it ends an outage. Other probes, as for upgrades, are lost
+            // unnoticed, so their answers would hide losses.
+            if is_primary && (was_awaited || !primary.quality.has_answered()) {
                 primary.quality.note(true);
             }
         }
@@ -324,17 +342,14 @@ impl Paths {
         Some(is_needed && !is_primary)
     }
 
-    /// Whether the primary path is overdue for long enough to be replaced by this one. A path that often loses probes
-    /// would otherwise alternate with the others, and a short pause would move it to an address that may be metered.
-    fn gives_way_to(&self, remote: Remote) -> bool {
-        let Some(Primary { liveness: Liveness::Suspect { unanswered, .. }, quality, .. }) = self.primary
-        else {
-            return false;
-        };
-        let is_patient = (self.choice.is_enabled && quality.is_lossy())
+    /// How many answers of the primary path must be overdue before `remote` replaces it. With only one, a lossy path
+    /// would alternate with the others, and a short pause would move it to an address that may be metered.
+    fn retries_before_switch_to(&self, remote: Remote) -> u32 {
+        let is_lossy = self.primary.is_some_and(|primary| primary.quality.is_lossy());
+        let is_patient = (self.choice.is_enabled && is_lossy)
             || self.outranks_despite_loss(remote)
             || self.is_stall_fallback(remote);
-        unanswered >= if is_patient { PATIENT_RETRIES } else { 1 }
+        if is_patient { PATIENT_RETRIES } else { 1 }
     }
 
     /// Whether the primary path is of a better kind than this one, and has lost probes before.
@@ -380,14 +395,7 @@ impl Paths {
         let mut quality = self.quality(remote).unwrap_or_default();
         let former = self.primary.filter(|_| same.is_none() && self.choice.is_enabled);
         if let Some(former) = former {
-            // Its measurements are kept, since it may return.
-            self.choice.other_or_insert(former.remote).quality = former.quality;
-            // Another address of the peer is usually on the same link, and only seems better because it was not measured.
-            let is_measured = quality.count() >= DETOUR_PROBES_MIN;
-            if former.quality.is_lossy() && former.remote.is_direct() && remote.is_direct() && !is_measured {
-                quality.adopt_losses(former.quality);
-            }
-            self.choice.forget_primary_rate();
+            quality = self.choice.hand_over_quality(former, remote, now);
         }
         let check = if self.is_flowing { TRAFFIC_CHECK_ACTIVE } else { PROBE_ACTIVE_INTERVAL };
         let liveness = Liveness::Alive { next: now + check };

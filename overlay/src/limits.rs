@@ -431,7 +431,7 @@ pub const PINGS_MAX: usize = 64;
 
 /// Labels that a node stores: one for each end of its own circuits and two for each circuit that it relays.
 pub const LABELS_MAX: usize = 4096;
-/// Circuits to one peer: the one in use, the spare, and the one being opened.
+/// Circuits to one peer: the one in use, the spare, and the one being opened. More stay open only while a side uses them.
 pub const CIRCUITS_PER_PEER_MAX: usize = 3;
 /// Circuits that we relay for one neighbour.
 pub const RELAYED_CIRCUITS_PER_NEIGHBOUR_MAX: usize = 512;

@@ -105,6 +105,15 @@ impl Paths {
             return None;
         }
         self.challenge = None;
+        // The peer may be avoiding a lossy path. Unless we count this loss, we would return to that path for ever.
+        // An overdue answer is counted already, and one on a very long path may still arrive.
+        if !self.is_overdue()
+            && let Some(primary) = &mut self.primary
+            && challenge.remote.rank() < primary.remote.rank()
+            && primary.round_trip.is_some_and(|usual| usual < CHALLENGE_TIME)
+        {
+            primary.quality.note(false);
+        }
         self.promote(challenge.remote, Some(round_trip), now);
         Some(challenge.remote)
     }

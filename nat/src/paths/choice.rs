@@ -13,8 +13,9 @@ use super::quality::Quality;
 use super::{Announcement, Paths, Traffic};
 use crate::limits::{
     CHOICE_HOLD, CHOICE_HOLD_MAX, CHOICE_IDLE_TIME, CHOICE_ROUND, DETOUR_MARGIN, DETOUR_PROBES_MIN,
-    DETOUR_RATE_LIFE, DETOUR_SATURATED_ROUNDS, DETOUR_SEARCH_PAUSE, DETOUR_TRANSFER_BYTES, MISSED_ROUNDS_MAX,
-    OTHER_PATHS_MAX, SLOW_ROUND_TRIP, STALL_GRACE, STALL_INTERVAL,
+    DETOUR_RATE_LIFE, DETOUR_SATURATED_ROUNDS, DETOUR_SEARCH_PAUSE, DETOUR_TRANSFER_BYTES,
+    INHERITED_LOSS_LIFE, LOSSES_BY_CHANCE, MISSED_ROUNDS_MAX, OTHER_PATHS_MAX, SLOW_ROUND_TRIP, STALL_GRACE,
+    STALL_INTERVAL,
 };
 use crate::{Remote, SocketId};
 use std::time::{Duration, Instant};
@@ -76,6 +77,8 @@ pub(super) struct Choice {
     pub(super) is_enabled: bool,
     pub(super) others: Vec<Other>,
     chosen: Option<(Remote, Diversion)>,
+    /// The latest direct primary path that was replaced, and when.
+    former_direct: Option<(Primary, Instant)>,
     /// The latest change of a detour, and how long it holds.
     hold: Option<(Instant, Duration)>,
     /// The start of the latest round, the traffic counters then, and the number of rounds.
@@ -125,11 +128,30 @@ impl Choice {
 
     pub(super) fn clear(&mut self) {
         (self.others, self.chosen, self.stall) = (vec![], None, None);
+        self.former_direct = None;
     }
 
-    /// Forgets the rate of the primary path, which has changed.
-    pub(super) fn forget_primary_rate(&mut self) {
+    /// Keeps the measurements of the former primary path, which may return, but forgets its rate. Returns the measurements
+    /// that the new one starts with.
+    pub(super) fn hand_over_quality(&mut self, former: Primary, remote: Remote, now: Instant) -> Quality {
+        let known = self.others.iter().find(|other| other.remote == remote).copied();
+        self.other_or_insert(former.remote).quality = former.quality;
         (self.primary_rate, self.saturation) = (None, Saturation::default());
+        if former.remote.is_direct() {
+            self.former_direct = Some((former, now));
+        }
+        let mut quality = known.map(|other| other.quality).unwrap_or_default();
+        let recent = self.former_direct.filter(|(_, replaced)| now < *replaced + INHERITED_LOSS_LIFE);
+        let Some((direct, _)) = recent else { return quality };
+        // Another address of the peer is usually on the same link, and only seems better because it was not probed lately.
+        // Uplinks and other kinds of path keep their own measurements.
+        let is_independent =
+            known.is_some_and(|other| other.is_uplink()) || remote.rank() != direct.remote.rank();
+        let is_measured = is_independent && quality.count() >= DETOUR_PROBES_MIN;
+        if direct.quality.is_lossy() && remote.is_direct() && !is_measured {
+            quality.adopt_losses(direct.quality);
+        }
+        quality
     }
 
     /// When to switch to a fallback.
@@ -146,12 +168,15 @@ impl Choice {
 
     /// The cost of a circuit as a detour. A relay may be much slower than its round trip suggests.
     fn detour_cost(&self, quality: &Quality, now: Instant) -> Option<Duration> {
+        Some(quality.cost()? + self.detour_transfer_time(now))
+    }
+
+    /// The time for [`DETOUR_TRANSFER_BYTES`] if detours limit the rate, or else zero.
+    fn detour_transfer_time(&self, now: Instant) -> Duration {
         let rate = self.detour_rate.filter(|(_, until)| now < *until).map(|(rate, _)| rate.max(1));
         // If the primary path is no faster, the limit is a link that both use.
         let rate = rate.filter(|rate| self.primary_rate.is_none_or(|own| own > rate + rate / 4));
-        let transfer = rate
-            .map_or(Duration::ZERO, |rate| Duration::from_micros(DETOUR_TRANSFER_BYTES * 1_000_000 / rate));
-        Some(quality.cost()? + transfer)
+        rate.map_or(Duration::ZERO, |rate| Duration::from_micros(DETOUR_TRANSFER_BYTES * 1_000_000 / rate))
     }
 }
 
@@ -385,11 +410,19 @@ impl Paths {
             return;
         };
         let quality = self.choice.quality(chosen).unwrap_or_default();
-        let primary_cost = self.quality(primary).and_then(|quality| quality.cost());
+        let primary_quality = self.quality(primary).unwrap_or_default();
+        let transfer = self.choice.detour_transfer_time(now);
+        let is_no_worse_ignoring = |losses| {
+            let costs = primary_quality.cost_ignoring(losses).zip(quality.cost_ignoring(losses));
+            costs.is_some_and(|(primary, detour)| primary <= detour + transfer)
+        };
+        // A lossy path sometimes has a good minute, so every loss counts before packets return to it.
+        let is_still_lossy = matches!(why, Diversion::Loss(_)) && !is_no_worse_ignoring(0);
         // The cost of a stalled path is from before the stall, so only an answer brings the packets back to it.
         let is_primary_no_worse = why != Diversion::Stall
             && !self.is_overdue()
-            && primary_cost.is_some_and(|cost| Some(cost) <= self.choice.detour_cost(&quality, now));
+            && !is_still_lossy
+            && is_no_worse_ignoring(LOSSES_BY_CHANCE);
         if quality.missed() >= MISSED_ROUNDS_MAX || (has_hold_expired && is_primary_no_worse) {
             self.choice.change(None, now);
         }

@@ -184,6 +184,7 @@ impl Paths {
         };
         primary.liveness = Liveness::Suspect { unanswered: unanswered + 1, next: now + pause, urgency };
         self.suspicion = unanswered == 0;
+        self.has_circuit_answered &= unanswered > 0;
         let is_direct = primary.remote.is_direct();
         let asks_all = unanswered.is_multiple_of(PROBE_ALL_EVERY);
         // A relayed path is only replaced by another relayed path or a stream. Unsolicited probes to the peer's NAT

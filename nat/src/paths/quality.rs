@@ -63,9 +63,14 @@ impl Quality {
         self.round_trips.into_iter().take(count).flatten().min()
     }
 
-    /// The round trip, plus a penalty for loss; `None` before the first answer.
+    /// The round trip, plus a penalty for the losses beyond [`LOSSES_BY_CHANCE`]; `None` before the first answer.
     pub(super) fn cost(&self) -> Option<Duration> {
-        let penalty = LOSS_COST * self.losses().saturating_sub(LOSSES_BY_CHANCE) / self.count.max(1);
+        self.cost_ignoring(LOSSES_BY_CHANCE)
+    }
+
+    /// The same with another number of ignored losses.
+    pub(super) fn cost_ignoring(&self, losses: u32) -> Option<Duration> {
+        let penalty = LOSS_COST * self.losses().saturating_sub(losses) / self.count.max(1);
         Some(self.round_trip(usize::MAX)? + penalty)
     }
 }

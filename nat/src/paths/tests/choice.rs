@@ -49,6 +49,17 @@ impl Network {
         }
         &mut f.paths
     }
+
+    /// Interrupts the first address for a second at a time, so that the packets take the detour.
+    fn make_lossy(&mut self) {
+        for _ in 0..8 {
+            self.pause = Some(self.fixture.now..self.fixture.now + Duration::from_secs(1));
+            self.run(2, Fixture::packets).handle_reached(address(1));
+            self.run(1, Fixture::packets);
+        }
+        let paths = &self.fixture.paths;
+        assert_eq!((paths.primary(), paths.data_path()), (Some(address(1)), Some(DETOUR)));
+    }
 }
 
 #[test]
@@ -189,4 +200,84 @@ fn a_peer_that_moves_to_an_equal_circuit_is_followed_at_once() {
         f.packets();
         assert!(f.now < settled || f.paths.data_path() == Some(DETOUR));
     });
+}
+
+#[test]
+fn answers_to_extra_probes_do_not_hide_losses() {
+    let mut network = Network::new(&[(address(1), 20), (DETOUR, 30)]);
+    network.make_lossy();
+    let paths = network.run(1, |f| f.paths.handle_upgrade(f.now));
+    assert!(paths.quality(address(1)).unwrap().is_lossy());
+}
+
+#[test]
+fn an_unanswered_challenge_counts_as_a_lost_probe() {
+    let mut network = Network::new(&[(address(1), 20), (DETOUR, 30)]);
+    network.run(5, |_| {});
+    network.round_trips.remove(0);
+    network.fixture.paths.handle_datagram(DETOUR, network.fixture.now);
+    let paths = network.run(1, |_| {});
+    assert_eq!((paths.primary(), paths.quality(address(1)).unwrap().losses()), (Some(DETOUR), 1));
+}
+
+#[test]
+fn a_handshake_on_an_address_that_was_once_good_keeps_the_detour() {
+    let mut network = Network::new(&[(address(1), 20), (address(2), 20), (DETOUR, 30)]);
+    network.fixture.paths.handle_handshake(address(2), network.fixture.now);
+    network.run(10, Fixture::packets);
+    network.fixture.paths.handle_handshake(address(1), network.fixture.now);
+    let second = network.round_trips.remove(1);
+    network.make_lossy();
+    network.round_trips.push(second);
+    network.fixture.paths.handle_handshake(address(2), network.fixture.now);
+    assert_eq!(network.run(15, Fixture::packets).data_path(), Some(DETOUR));
+    assert_eq!(network.run(60, Fixture::packets).data_path(), Some(address(2)), "it has proved to be good");
+}
+
+#[test]
+fn a_working_circuit_is_not_given_up_while_a_lossy_path_is_retried() {
+    let mut network = Network::new(&[(address(1), 20), (DETOUR, 30)]);
+    network.make_lossy();
+    network.round_trips.remove(0);
+    let paths = network.run(3, |f| {
+        f.packets();
+        assert!(!f.paths.is_circuit_silent());
+    });
+    assert_eq!(paths.primary(), Some(DETOUR));
+}
+
+#[test]
+fn packets_return_to_a_lossy_path_only_when_its_losses_have_ended() {
+    let mut network = Network::new(&[(address(1), 20), (DETOUR, 30)]);
+    network.make_lossy();
+    let paths = network.run(60, |f| {
+        f.packets();
+        assert!(f.paths.diversion().is_some() || f.paths.quality(address(1)).unwrap().losses() == 0);
+    });
+    assert_eq!(paths.data_path(), Some(address(1)));
+}
+
+#[test]
+fn a_dead_circuit_is_given_up_early_although_the_path_is_lossy() {
+    let mut network = Network::new(&[(address(1), 20), (DETOUR, 30)]);
+    network.make_lossy();
+    network.round_trips.clear();
+    let paths = network.run(4, |f| {
+        f.packets();
+        assert_eq!(f.paths.is_circuit_silent(), f.paths.overdue_answers() > 1);
+    });
+    assert_eq!(paths.primary(), None);
+}
+
+#[test]
+fn a_new_address_inherits_only_recent_losses() {
+    for (relayed_s, expected) in [(3, DETOUR), (60, address(2))] {
+        let mut network = Network::new(&[(address(1), 20), (DETOUR, 30)]);
+        network.make_lossy();
+        network.round_trips.remove(0);
+        assert_eq!(network.run(relayed_s, Fixture::packets).primary(), Some(DETOUR));
+        network.round_trips.push((address(2), 20));
+        network.fixture.paths.handle_reached(address(2));
+        assert_eq!(network.run(15, Fixture::packets).data_path(), Some(expected), "after {relayed_s} s");
+    }
 }

@@ -10,11 +10,10 @@ use std::time::Duration;
 /// Creates homes with the given numbers of machines. The first machine of the first home creates the network, and the
 /// others join it.
 fn settle(homes: &[(Kind, usize)]) -> (World, Vec<Home>) {
-    settle_by(11, homes)
+    settle_in(World::new(11), homes)
 }
 
-fn settle_by(seed: u64, homes: &[(Kind, usize)]) -> (World, Vec<Home>) {
-    let mut world = World::new(seed);
+fn settle_in(mut world: World, homes: &[(Kind, usize)]) -> (World, Vec<Home>) {
     let homes = world.homes(homes);
     let founder = homes[0].machines[0];
     world.found(founder, "10.77.0.0/24");
@@ -105,7 +104,7 @@ fn machines_measure_mapping_lifetimes_with_a_reachable_neighbour() {
     // The result must not depend on which node has the lowest ID. Nodes behind NATs receive nothing from a socket that
     // only measures, and must not conclude anything from that.
     for seed in 0..8 {
-        let (mut world, homes) = settle_by(seed, &homes);
+        let (mut world, homes) = settle_in(World::new(seed), &homes);
         world.run_for(300 * SECOND).unwrap();
         for machine in homes[1].machines.iter().chain(&homes[2].machines) {
             let netcheck = world.machines()[*machine].node().unwrap().netcheck(world.now());
@@ -227,6 +226,27 @@ fn traffic_between_two_homes_stalls_less_than_a_second_when_one_moves() {
             }
             let gap = converse(&mut world, a, b, 10 * SECOND);
             assert!(gap < SECOND, "moves: {moves}, {kind:?}: {gap:?}");
+        }
+    }
+}
+
+#[test]
+fn the_fallback_through_one_relay_survives_repeated_moves() {
+    for seed in 1000..1016_u32 {
+        let mut world = World::new(seed.into());
+        world.shapes = true;
+        let (mut world, homes) =
+            settle_in(world, &[(Kind::Open, 1), (Kind::PortRestrictedX, 1), (Kind::PortRestricted, 1)]);
+        let [stays, moves] = [1, 2].map(|home| homes[home].machines[0]);
+        world.network.conditions.delay = Duration::from_millis(10);
+        world.network.conditions.jitter = Duration::from_millis(5);
+        converse(&mut world, moves, stays, 2 * SECOND);
+        // Each move opens a circuit, so later ones make the nodes close some.
+        for round in 0..4 {
+            let wan = world.new_public_address();
+            world.nat_mut(homes[2].realm).unwrap().readdress(wan);
+            let gap = converse(&mut world, moves, stays, 6 * SECOND + SECOND / 10 * (seed % 60));
+            assert!(gap < 2 * SECOND, "seed {seed}, move {round}: {gap:?}");
         }
     }
 }

@@ -7,7 +7,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 
 /// Machines that shape. The first two have a link with these conditions; all other links take 8 ms.
 fn with_link(machines: usize, conditions: Conditions) -> World {
-    let mut world = World::new(7);
+    let mut world = World::new(9);
     world.network.conditions.delay = 8 * MILLISECOND;
     world.network.set_link(0, 1, Conditions { loss: 0, ..conditions });
     world.shapes = true;

@@ -105,12 +105,11 @@ fn unanswered_circuit(peer: &Peer, transport: &Transport) -> Option<(u64, Instan
     Some((label, transport.circuits.end(label)?.since.max(since) + CIRCUIT_TRIAL))
 }
 
-/// Whether a circuit over another first hop can take over from a suspect path. Once that path is silent, the
-/// circuit no longer counts.
+/// Whether a circuit over another first hop can take over from a suspect path.
 fn has_spare_circuit(peer: &Peer, transport: &Transport) -> bool {
     let first_hop = |remote: Option<Remote>| Some(transport.circuits.end(remote?.label()?)?.hop);
     let other = first_hop(peer.paths.circuit());
-    other.is_some() && other != first_hop(peer.paths.primary()) && !peer.paths.is_silent()
+    other.is_some() && other != first_hop(peer.paths.primary()) && !peer.paths.is_circuit_silent()
 }
 
 /// When the next circuit to a peer may be opened; `None` if none is needed, or one is being opened. A peer that can be
