@@ -122,7 +122,7 @@ pub struct PeerRow {
     /// The path for packets, and the others that either side may have chosen.
     pub(crate) way: Option<Way>,
     pub(crate) other_ways: Vec<Way>,
-    /// The paths over which packets are shaped; empty if they are not.
+    /// The paths over which packets are shaped; empty if they are not. Each has a way above.
     pub(crate) shaped_paths: Vec<Remote>,
     /// Maximum length of packets to the peer.
     pub mtu: Mtu,

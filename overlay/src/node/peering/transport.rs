@@ -148,18 +148,13 @@ impl Transport {
                 Some(Way { remote, to: Destination { remote: next, label, in_fragments } })
             };
             let diverted = peer.paths.diversion().and(peer.paths.primary());
+            // Just after a change of the path, packets are still shaped over the former one.
+            let others = peer.shaping.alternatives.iter().chain(&peer.shaping.paths);
             Some(PeerRow {
                 session: peer.sessions.current().map(|held| held.session.clone()),
                 remote: peer.paths.primary(),
                 way: peer.paths.data_path().and_then(way).or_else(|| way(peer.paths.primary()?)),
-                other_ways: peer
-                    .shaping
-                    .alternatives
-                    .iter()
-                    .copied()
-                    .chain(diverted)
-                    .filter_map(way)
-                    .collect(),
+                other_ways: others.copied().chain(diverted).filter_map(way).collect(),
                 shaped_paths: peer
                     .shaping
                     .paths

@@ -253,3 +253,19 @@ fn changed_settings_apply_without_a_restart() {
         "peers must learn of the change"
     );
 }
+
+#[test]
+fn shaped_packets_have_a_destination_just_after_a_change_of_the_path() {
+    let mut lab = Lab::with(&["b"]);
+    lab.run(SECOND);
+    let other = lab.id(1);
+    lab.command(0, |node, now| {
+        let peer = node.transport.peers.get_mut(&other).unwrap();
+        let position = peer.position;
+        peer.shaping.paths = vec![peer.paths.primary().unwrap()];
+        peer.paths.handle_handshake(nat::Remote::udp("198.51.100.9:7000".parse().unwrap()), now);
+        let tables = node.snapshot();
+        let row = tables.peer(position).unwrap();
+        assert!(row.destination(row.shaped_paths[0]).is_some());
+    });
+}
