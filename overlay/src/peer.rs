@@ -1,9 +1,9 @@
 //! One peer: its sessions, handshakes, paths and staged packets.
 
 use crate::limits::{
-    COOKIE_LIFE, EXCHANGE_TIME, HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, IDLE_REKEY_AFTER, OFFLINE_AFTER,
-    OTHER_SESSIONS_MAX, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY, STAGED_LIFE, STAGED_PACKETS_MAX,
-    USED_SESSION_LIFE,
+    ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, COOKIE_LIFE, EXCHANGE_TIME, HANDSHAKE_RETRY,
+    HANDSHAKE_RETRY_MAX, IDLE_REKEY_AFTER, OFFLINE_AFTER, OTHER_SESSIONS_MAX, REJECT_AFTER, REKEY_AFTER,
+    RESPONDER_REKEY_DELAY, STAGED_LIFE, STAGED_PACKETS_MAX, USED_SESSION_LIFE,
 };
 use crate::node::{CircuitSearch, ClockReading, KeepReason, PeerShaping, Punching};
 use crate::noise::{Handshake, NoiseError};
@@ -12,7 +12,7 @@ use crate::runs::Runs;
 use crate::secrecy::Secrecy;
 use crate::session::{Role, Session};
 use crate::tables::PeerShared;
-use nat::{PathMtu, Paths, Traffic};
+use nat::{PathMtu, Paths, Remote, Traffic};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -275,6 +275,14 @@ pub(crate) struct Peer {
     pub(crate) attempts: VecDeque<SentInitiation>,
     /// When we last sent an initiation, unless that has led to a session. `attempts` forgets refused ones.
     pub(crate) last_initiation: Option<Instant>,
+    /// When its address record made us send initiations at short intervals: two NATs open for each other only if both
+    /// ends send at the same time.
+    pub(crate) urgent_since: Option<Instant>,
+    /// A new path over TCP. One initiation is sent only there, because a responder answers only the first copy, and a
+    /// firewall may let a copy out over UDP but drop the response.
+    pub(crate) untried_fallback: Option<Remote>,
+    /// Whether the last initiation was sent only on a fallback.
+    has_tried_fallback: bool,
     /// Highest timestamp in its initiations, and in our initiations to it.
     pub(crate) highest_timestamp: u64,
     pub(crate) shown_timestamp: u64,
@@ -320,6 +328,9 @@ impl Peer {
             connect_state: ConnectState::Idle,
             attempts: VecDeque::new(),
             last_initiation: None,
+            urgent_since: None,
+            untried_fallback: None,
+            has_tried_fallback: false,
             highest_timestamp: 0,
             shown_timestamp: 0,
             runs: Runs::default(),
@@ -441,12 +452,7 @@ impl Peer {
     /// Sends the next initiation now instead of after a long wait, but at most one per [`HANDSHAKE_RETRY`].
     pub(crate) fn retry_now(&mut self, now: Instant) {
         self.start_handshake(now);
-        self.shorten_wait(HANDSHAKE_RETRY, now);
-    }
-
-    /// Schedules the next initiation at most `pause` after the last one.
-    pub(crate) fn shorten_wait(&mut self, pause: Duration, now: Instant) {
-        let soon = self.last_initiation.map_or(now, |sent| now.max(sent + pause));
+        let soon = self.last_initiation.map_or(now, |sent| now.max(sent + HANDSHAKE_RETRY));
         if let ConnectState::Handshaking { next, .. } = &mut self.connect_state {
             *next = soon.min(*next);
         }
@@ -466,14 +472,28 @@ impl Peer {
         self.reset_backoff(now);
     }
 
-    /// Notes that an initiation is sent. The wait for the next one doubles, unless packets are staged.
+    /// Notes an attempt to connect. The wait for the next one doubles, unless packets are staged or it is urgent.
     pub(crate) fn note_initiation(&mut self, jitter: impl FnOnce(Duration) -> Duration, now: Instant) {
+        let is_urgent = !self.is_connected()
+            && self.urgent_since.is_some_and(|since| now < since + ADDRESS_RECORD_URGENT_TIME);
         if let ConnectState::Handshaking { attempts, next, .. } = &mut self.connect_state {
             let doublings = if self.staged.is_empty() { (*attempts).min(8) } else { 0 };
             let wait = HANDSHAKE_RETRY.saturating_mul(1 << doublings).min(HANDSHAKE_RETRY_MAX);
             *attempts += 1;
             *next = now + jitter(wait);
+            if is_urgent {
+                *next = (*next).min(now + ADDRESS_RECORD_URGENT_RETRY);
+            }
         }
+    }
+
+    /// The only path for the next initiation, if any. Never returns one twice in a row: a hop that keeps opening dead
+    /// circuits must not hide the peer's addresses.
+    pub(crate) fn take_fallback(&mut self) -> Option<Remote> {
+        let fallback = self.untried_fallback.take_if(|_| !self.has_tried_fallback);
+        let fallback = fallback.filter(|remote| !self.is_connected() && self.paths.uses(*remote));
+        self.has_tried_fallback = fallback.is_some();
+        fallback
     }
 
     /// Stages a packet. Returns the oldest one if it had to be removed for that.

@@ -12,6 +12,9 @@ const CONNECTED: Duration = Duration::from_secs(60);
 /// Drops the data of connections to port 443 unless they begin with a TLS handshake.
 const ONLY_TLS: &str = "table ip inspection { chain input { type filter hook input priority 0; \
     tcp dport 443 @ih,0,16 0x1603 ct mark set 1; tcp dport 443 ct mark 0 @ih,0,8 != 0x16 drop; }; }";
+/// Drops incoming UDP, and lets outgoing UDP pass.
+const NO_UDP_REPLIES: &str = "table inet one_way { chain input { type filter hook input priority 0; \
+    iifname != lo meta l4proto udp drop; }; }";
 /// Unpacks Caddy from the folder `$0` into the current one, and runs it there.
 const CADDY: &str = r#"dpkg --extract "$0"/caddy_*.deb . && HOME=$PWD exec usr/bin/caddy run"#;
 
@@ -158,4 +161,21 @@ fn a_proxy_with_a_password_resolves_the_name_of_a_member_behind_caddy() {
     for output in [first_run.stderr, status, desk.stop().stderr] {
         assert!(!output.contains("sesame"), "{output}");
     }
+}
+
+#[test]
+fn a_laptop_joins_and_returns_although_udp_gets_out_and_its_replies_are_dropped() {
+    let internet = Internet::new();
+    let [server, other] = ["server", "other"].map(|name| internet.public(name));
+    let hotel = internet.home(NatKind::PortRestricted);
+    let laptop = hotel.machine("laptop");
+    let _rules = laptop.run(&["nft", NO_UDP_REPLIES]).ok();
+    server.configure(&format!("[stream]\nurl = 'wss://{}'\n", address(&server)));
+    other.configure("[stream]\nenabled = false\n");
+    let members = [server.up(), other.join(&server.invite(&[]))];
+    laptop.join(&server.invite(&[]));
+    members.iter().for_each(|member| laptop.await_ping(member.v4.into(), CONNECTED));
+    laptop.stop();
+    laptop.up();
+    members.iter().for_each(|member| laptop.await_ping(member.v4.into(), CONNECTED));
 }

@@ -43,7 +43,15 @@ fn failure_report(test: &str, seed: u64, why: &str) -> String {
 
 #[test]
 fn random_networks_reconnect_after_faults() {
-    play_all("networks", SEEDS, |seed, keep_lines| scenario::run(seed, keep_lines).map(drop));
+    play_all("random_networks", SEEDS, |seed, keep_lines| scenario::run(seed, keep_lines).map(drop));
+}
+
+#[test]
+fn seeds_that_have_found_rare_faults_pass() {
+    // 922: each poll counted as an attempt to connect. 2931: two clocks at 1970 erased a provisional member.
+    for seed in [922, 2931] {
+        scenario::run(seed, false).unwrap_or_else(|failure| panic!("seed {seed}: {}", failure.violation));
+    }
 }
 
 #[test]

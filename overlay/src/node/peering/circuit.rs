@@ -228,8 +228,8 @@ impl Circuits {
     }
 }
 
-/// Closes the oldest circuits to a peer, so that one more is within [`CIRCUITS_PER_PEER_MAX`]. The circuit in use
-/// and the spare one stay open: they may recover before the new one works.
+/// Closes the oldest circuits to a peer, so that one more is within [`CIRCUITS_PER_PEER_MAX`]. Those that either
+/// side uses, at most four, stay open even beyond that: they may recover before the new one works.
 fn make_room(peer: &NodeId, transport: &mut Transport, now: Instant) {
     let to_peer = transport.circuits.ends().filter(|(_, end)| end.peer == *peer);
     let mut ends: Vec<(Instant, u64)> = to_peer.map(|(label, end)| (end.since, label)).collect();
@@ -243,17 +243,24 @@ fn make_room(peer: &NodeId, transport: &mut Transport, now: Instant) {
 }
 
 fn use_opened(node: NodeId, label: u64, transport: &mut Transport, now: Instant) {
+    let first_link = transport.circuits.end(label).and_then(|end| transport.peers.direct_remote(&end.hop));
     let Some(peer) = transport.peers.get_mut(&node) else { return };
     peer.circuit_search.forget_failures();
     peer.paths.handle_circuit(Remote::Circuit(label));
     if peer.is_connected() {
         return;
     }
-    // Send the pending initiation over the circuit as well; without one, start a handshake.
-    match peer.attempts.back().map(|attempt| attempt.initiation(peer.fresh_cookie(now).as_ref())) {
-        Some(bytes) => transport.transmit(Remote::Circuit(label), bytes),
+    let is_over_tcp = matches!(first_link, Some(Remote::Stream(_)));
+    if is_over_tcp {
+        peer.untried_fallback = Some(Remote::Circuit(label));
+    }
+    let pending = peer.attempts.back().map(|attempt| attempt.initiation(peer.fresh_cookie(now).as_ref()));
+    if is_over_tcp || pending.is_none() {
         // Keep the count of attempts: if the circuit leads nowhere, the peer's addresses are tried as well.
-        None => peer.retry_now(now),
+        peer.retry_now(now);
+    }
+    if let Some(initiation) = pending {
+        transport.transmit(Remote::Circuit(label), initiation);
     }
 }
 

@@ -413,7 +413,7 @@ impl Peering {
                 for node in self.discovered.take_expired(context.members, now) {
                     self.forget_peer(&node, context.transport, now);
                 }
-                self.discovered.handle_timeout(&mut context.transport.peers, now);
+                self.discovered.retain_peers(&context.transport.peers);
                 self.discovery.handle_timeout(&self.discovered, self.prober.reachability(), context, now);
             }
             Step::Reachability => {

@@ -15,7 +15,7 @@ use wire::NodeId;
 pub(super) enum Step {
     /// Renew the budgets for handshakes.
     Limiter,
-    /// Look for members. This brings initiations forward, so it comes before the peers.
+    /// Look for members.
     Discovery,
     /// Find out how other nodes reach us.
     Reachability,

@@ -93,6 +93,7 @@ impl Streams {
         };
         for peer in context.transport.peers.matching_mut(may_be_there) {
             peer.paths.handle_stream(Remote::Stream(number));
+            peer.untried_fallback = Some(Remote::Stream(number));
             if !peer.is_missing() {
                 peer.mark_used(now);
             }

@@ -52,6 +52,28 @@ fn a_dialled_stream_on_which_no_member_answers_is_closed() {
 }
 
 #[test]
+fn an_initiation_is_sent_only_on_a_new_stream_but_never_twice_in_a_row() {
+    let mut lab = Lab::with(&["b"]);
+    lab.command(0, |node, now| node.handle_endpoints(vec![Endpoint::Url(url("a.example"))], now));
+    lab.run(60 * SECOND);
+    lab.machines[0].is_up = false;
+    lab.restart(1);
+    lab.run(5 * SECOND);
+    lab.sent.clear();
+    let targets = |lab: &Lab| -> Vec<Remote> {
+        let is_initiation =
+            |it: &&Flight| matches!(Datagram::parse(&it.bytes), Some(Datagram::Initiation(_)));
+        lab.sent.iter().filter(is_initiation).map(|flight| flight.to).collect()
+    };
+    let remote = StreamAddress::Url(url("a.example"));
+    for _ in 0..30 {
+        lab.command(1, |node, now| node.handle_stream_opened(7, &remote, true, now));
+        lab.run(SECOND / 10);
+    }
+    assert_eq!(targets(&lab)[..3], [Remote::Stream(7), Remote::Stream(7), lab.machines[0].remote]);
+}
+
+#[test]
 fn a_joiners_stream_stays_open_until_enrolment_times_out() {
     let mut lab = Lab::with(&[]);
     let invite = lab.invite(0, &any_member());

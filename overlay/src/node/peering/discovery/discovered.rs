@@ -4,11 +4,10 @@ use super::{AddressRecordSource, Received};
 use crate::drops::DropReason;
 use crate::limits::{
     ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_ORDER_TIME, ADDRESS_RECORD_URGENT_PAUSE,
-    ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, CLOCK_SKEW_S,
+    ADDRESS_RECORD_URGENT_RETRY, CLOCK_SKEW_S,
 };
 use crate::members::Members;
 use crate::node::peering::{ConnectionManager, Context, Roster};
-use crate::peer::Peer;
 use crate::peers::Peers;
 use nat::{Remote, Source, distinct};
 use std::collections::BTreeMap;
@@ -27,8 +26,6 @@ struct LastReceived {
     unix_s: u64,
     /// When we first received a record with that time.
     at: Instant,
-    /// Since when we send initiations to this node at short intervals.
-    urgent_since: Option<Instant>,
     /// TCP port where the node accepts streams.
     stream: Option<u16>,
 }
@@ -87,9 +84,8 @@ impl DiscoveredPeers {
         let before = peer.paths.targets();
         let kind = if source == AddressRecordSource::Lan { Source::Lan } else { Source::AddressRecord };
         peer.paths.candidates.replace(kind, &candidates);
-        let urgent_since = last_received.and_then(|last_received| last_received.urgent_since);
         let at = last_received.filter(|last| last.unix_s == body.unix_s).map_or(now, |last| last.at);
-        let mut last_received = LastReceived { unix_s: body.unix_s, at, urgent_since, stream: body.stream };
+        self.last_received.insert(body.node, LastReceived { unix_s: body.unix_s, at, stream: body.stream });
         if peer.is_connected() {
             if source == AddressRecordSource::Lan && peer.primary_circuit().is_some() {
                 for candidate in candidates.iter().take(LAN_PROBES_MAX) {
@@ -102,8 +98,8 @@ impl DiscoveredPeers {
             } else {
                 ADDRESS_RECORD_URGENT_RETRY * 2
             };
-            if last_received.urgent_since.is_none_or(|since| now >= since + pause) {
-                last_received.urgent_since = Some(now);
+            if peer.urgent_since.is_none_or(|since| now >= since + pause) {
+                peer.urgent_since = Some(now);
                 if body.unix_s > latest_s {
                     peer.paths.handle_sign_of_life(now);
                 }
@@ -113,7 +109,6 @@ impl DiscoveredPeers {
                 peer.reset_backoff(now);
             }
         }
-        self.last_received.insert(body.node, last_received);
     }
 
     /// The port for streams in the node's latest address record.
@@ -132,21 +127,9 @@ impl DiscoveredPeers {
         self.unknown_nodes.extract_if(.., |_, until| now >= *until).map(|(node, _)| node).collect()
     }
 
-    /// Sends initiations at short intervals to nodes with a recent address record: two NATs open for each other only if
-    /// both ends send at the same time.
-    pub(crate) fn handle_timeout(&mut self, peers: &mut Peers, now: Instant) {
+    /// Forgets the records of nodes that are no longer peers.
+    pub(crate) fn retain_peers(&mut self, peers: &Peers) {
         self.last_received.retain(|node, _| peers.contains_key(node));
-        for (node, last_received) in &self.last_received {
-            let is_urgent =
-                last_received.urgent_since.is_some_and(|since| now < since + ADDRESS_RECORD_URGENT_TIME);
-            let is_apart = peers.get(node).is_some_and(Peer::is_missing);
-            if is_urgent
-                && is_apart
-                && let Some(peer) = peers.get_mut(node)
-            {
-                peer.shorten_wait(ADDRESS_RECORD_URGENT_RETRY, now);
-            }
-        }
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {

@@ -4,6 +4,7 @@ use crate::drops::DropReason;
 use crate::identity::Identity;
 use crate::limits::{
     COOKIES_PER_ATTEMPT_MAX, DIRECT_INITIATION_AFTER, EARLIER_IN_USE_AFTER, EARLIER_TRIED, HANDSHAKE_LIFE,
+    HANDSHAKE_RETRY,
 };
 use crate::node::peering::{Context, LinkStates, PeeringOutput, SessionTable, Transport};
 use crate::node::{ClockReading, Params};
@@ -87,8 +88,11 @@ impl Initiator {
             && has_hop_to_nat(&node, link_states, &context.transport.peers, now);
         let is_alone = context.transport.peers.is_alone();
         let Some(peer) = context.transport.peers.get_mut(&node) else { return };
-        peer.note_initiation(|wait| context.random.jitter(wait), now);
-        let mut targets = peer.paths.targets();
+        let fallback = peer.take_fallback();
+        let mut targets = fallback.map_or_else(|| peer.paths.targets(), |remote| vec![remote]);
+        // If the fallback leads nowhere, the other addresses must not wait for long.
+        let pause = |wait| context.random.jitter(if fallback.is_some() { HANDSHAKE_RETRY } else { wait });
+        peer.note_initiation(pause, now);
         if peer.is_connected() && attempts == 0 {
             // A rekey first uses only the primary path, and all addresses if that fails.
             targets.truncate(1);
