@@ -5,11 +5,12 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use hopmesh::discovery::dht::Event;
+use mainline::Testnet;
 use overlay::DhtEvent;
 use wire::rendezvous::{Slot, rendezvous};
 use wire::{NetworkSecret, NodeId};
 
-use crate::network::{client, get, network, ping, put, until};
+use crate::network::{client, get, ping, put, until};
 
 /// A libtorrent node, with Debian's Python.
 struct Libtorrent {
@@ -44,8 +45,10 @@ impl Libtorrent {
         let mut line = String::new();
         self.answers.read_line(&mut line).unwrap();
         let rest = line.trim_end().strip_prefix(words);
-        rest.unwrap_or_else(|| panic!("{line:?}: is the Debian package python3-libtorrent installed?"))
-            .to_owned()
+        rest.unwrap_or_else(|| {
+            panic!("expected {words:?}, got {line:?}: is the Debian package python3-libtorrent installed?")
+        })
+        .to_owned()
     }
 
     /// The sequence number and the value that libtorrent finds for a key.
@@ -75,24 +78,26 @@ fn slot() -> Slot {
     Slot::of_address_record(&NetworkSecret::new(1, [7; 32]), 1, &NodeId([1; 32]))
 }
 
-/// The libtorrent nodes and the twenty others form one DHT as far as possible. The other nodes use a crate that answers
+/// The libtorrent nodes and the others form one DHT as far as possible. The other nodes use a crate that answers
 /// only four-byte transaction IDs, and libtorrent uses two bytes. So a libtorrent node can query only the other
 /// libtorrent node.
 #[tokio::test]
 async fn libtorrent_finds_what_we_store_among_all_nodes() {
-    let network = network();
+    // A value goes to the twenty closest nodes, which must include both libtorrent nodes.
+    let network = Testnet::builder(18).build().unwrap();
     let first = Libtorrent::start();
     let mut second = Libtorrent::start();
     second.command(&format!("node {}", first.address.replace(':', " ")));
     second.command("knows 1");
     second.answer("knows 1");
-    let mut a = client(&[first.address.clone(), network.bootstrap[0].clone()]);
+    let entries = [first.address.clone(), network.bootstrap[0].clone()];
     // The value is binary, like sealed address records.
     let value: Vec<u8> = (0..=255).collect();
-    assert!(
-        put(&mut a, *slot().seed(), &value, 1_800_000_000).await > 10,
-        "the nodes of `mainline` must accept the value too"
-    );
+    // The other nodes do not lead to libtorrent, so a client misses it if they answer much sooner.
+    let mut attempts = 1..10;
+    while put(&mut client(&entries), *slot().seed(), &value, 1_800_000_000).await <= 18 {
+        assert!(attempts.next().is_some(), "the nodes of both implementations must accept the value");
+    }
     assert_eq!(second.get(&slot().public_key()), (1_800_000_000, value));
 }
 

@@ -30,6 +30,7 @@ session = libtorrent.session({
     "dht_enforce_node_id": False,
     "dht_prefer_verified_node_ids": False,
     "dht_ignore_dark_internet": False,
+    "dht_block_ratelimit": 100_000,
 })
 
 

@@ -86,6 +86,10 @@ fn post_quantum_sessions_lose_no_ping() {
         (rekeys >= 4).then_some(())
     });
     assert!(is_secret(&a, "b") && is_secret(&b, "a"));
+    // Only a later reply distinguishes a lost request from one that is still under way.
+    let replies = || pings.stdout().matches("bytes from").count();
+    let so_far = replies();
+    wait_until("the last session carries a ping", DEADLINE, || (replies() > so_far).then_some(()));
     let pings = stop_ping(pings);
-    assert_eq!(pings.sent, pings.received, "{}", pings.text);
+    assert!(pings.lost().is_empty(), "{}", pings.text);
 }
