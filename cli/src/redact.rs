@@ -12,7 +12,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
-/// The prefix of every invite.
+/// Every invite contains this, also one that begins with DNS names.
 const INVITE: &str = "hopmesh1";
 /// Shortest run of letters and digits that counts as a key or an ID, in characters. 16 bytes have 22 characters in
 /// base64, 26 in base32 and 32 in hexadecimal.

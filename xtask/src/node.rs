@@ -8,7 +8,7 @@ use crate::privilege::Privilege;
 use crate::process::{Failure, build_hopmesh, command_line};
 use crate::setup::packages;
 
-/// Every invite contains this.
+/// Every invite contains this, also one that begins with DNS names.
 const INVITE_PREFIX: &str = "hopmesh1";
 
 /// Builds both programs and replaces this process with `hopmesh`, so that signals and the exit code are passed through.
@@ -16,7 +16,8 @@ const INVITE_PREFIX: &str = "hopmesh1";
 /// # Errors
 /// If the binary cannot be built or started.
 pub(crate) fn run(what: &str, arguments: &[String]) -> Result<(), Failure> {
-    if let Some(place) = arguments.iter().position(|argument| argument.contains(INVITE_PREFIX)) {
+    let is_invite = |argument: &String| argument.to_ascii_lowercase().contains(INVITE_PREFIX);
+    if let Some(place) = arguments.iter().position(is_invite) {
         let error = hide(what, arguments, place);
         return Err(Failure::Failed(format!(
             "cannot hide the invite ({error}): omit it, and paste it when asked"
