@@ -127,7 +127,7 @@ fn the_package_contains_all_required_files() {
         assert!(contents.contains(&format!("/docs/{name}")), "the package must contain {name}");
     }
     for link in include_str!("../../docs/README.md").split("](").skip(1) {
-        let (link, _) = link.split_once(')').expect("the link has a closing parenthesis");
+        let (link, _) = link.split_once(['#', ')']).expect("the link has a closing parenthesis");
         let page = link.strip_prefix("../").map_or_else(|| format!("docs/{link}"), str::to_owned);
         assert!(
             contents.contains(&format!(" ./usr/share/doc/hopmesh/{page}\n")),
@@ -273,8 +273,9 @@ mod long {
             else {
                 return;
             };
-            let errors: Vec<&str> = printed.lines().filter(|line| line.starts_with("E:")).collect();
-            assert!(errors.is_empty(), "{printed}");
+            // The crate unsafe-libyaml-norway translates libyaml to Rust, so it cannot use Debian's library.
+            let expected = "E: hopmesh-work: embedded-library libyaml [usr/bin/hopmesh-work]";
+            assert!(printed.lines().all(|line| !line.starts_with("E:") || line == expected), "{printed}");
             assert!(!printed.contains("internal error"), "{printed}");
         }
     }
