@@ -6,6 +6,7 @@
 
 mod architecture;
 mod image;
+mod licences;
 mod parts;
 mod rpm;
 mod sbom;
@@ -16,9 +17,10 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::privilege::Privilege;
-use crate::process::{Failure, announce, output, target_directory, unusable};
+use crate::process::{Failure, announce, command_line, output, target_directory, unusable};
 use crate::setup::{packages, tools};
 pub(crate) use architecture::Architecture;
+pub(crate) use licences::FILE as LIBRARY_LICENCES;
 pub(crate) use parts::WINDOWS;
 use parts::{Part, Release};
 use sign::Key;
@@ -136,4 +138,12 @@ fn empty(folder: &Path) -> Result<(), Failure> {
 
 fn write(path: &Path, text: &str) -> Result<(), Failure> {
     fs::write(path, text).map_err(|error| unusable(path, &error))
+}
+
+fn read(path: &Path) -> Result<String, Failure> {
+    fs::read_to_string(path).map_err(|error| unusable(path, &error))
+}
+
+fn printed(command: &mut Command) -> Result<String, Failure> {
+    output(command).ok_or_else(|| Failure::Failed(format!("`{}` failed", command_line(command))))
 }

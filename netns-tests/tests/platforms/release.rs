@@ -72,6 +72,27 @@ fn the_bill_of_materials_lists_what_ships_and_nothing_of_the_tests() {
 }
 
 #[test]
+fn archives_and_packages_contain_the_licences_of_their_libraries() {
+    let lab = Lab::new();
+    let machine = lab.machine("m");
+    for (extract, library) in [
+        ("tar -xOf *-linux-armv7.tar.gz --wildcards '*/LICENSE-LIBRARIES'", "==== musl"),
+        (
+            "dpkg-deb --fsys-tarfile hopmesh_*_amd64.deb | tar -xO --wildcards '*/LICENSE-LIBRARIES.gz' | gunzip",
+            " redb-",
+        ),
+        ("unzip -p *.zip '*/LICENSE-LIBRARIES'", "==== mingw"),
+        ("unzip -p *.whl '*/LICENSE-LIBRARIES'", " pyo3-"),
+    ] {
+        let text = shell(&machine, extract);
+        assert!(
+            text.contains(library) && text.contains("Cloudflare"),
+            "{extract} lacks {library}, or boringtun's copyright"
+        );
+    }
+}
+
+#[test]
 fn each_architecture_has_the_same_static_programs_in_all_formats() {
     let lab = Lab::new();
     let machine = lab.machine("m");

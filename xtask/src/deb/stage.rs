@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::{Build, VENDOR, unusable};
+use crate::dist::LIBRARY_LICENCES;
 use crate::process::{Failure, checkout, output, run};
 
 /// Files of the repository that the node's package installs unchanged, with their target paths.
@@ -70,6 +71,14 @@ pub(super) fn all(build: &Build) -> Result<(), Failure> {
 fn node_files(build: &Build) -> Result<(), Failure> {
     FILES.iter().try_for_each(|(from, to)| copy(build, from, to))?;
     NODE_PAGES.iter().try_for_each(|path| pages(build, path))?;
+    if build.release.is_some() {
+        // The file also covers the add-ons, which depend on this package.
+        let path = build.binary.with_file_name(LIBRARY_LICENCES);
+        let licences = fs::read(&path).map_err(|error| unusable(&path, &error))?;
+        let installed = format!("{PAGES}/{LIBRARY_LICENCES}");
+        put(build, &installed, &licences)?;
+        compress(&build.tree.join(installed))?;
+    }
     for (shell, to) in COMPLETIONS {
         let script = output(build.command(&build.binary).args(["completions", shell]));
         let script = script.ok_or_else(|| Failure::Failed(format!("no completions for {shell}")))?;

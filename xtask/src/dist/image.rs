@@ -31,7 +31,7 @@ done
 find . -type d -empty -delete
 install -D -t etc "$1/etc/protocols" "$1/etc/services" --mode=644
 install -D -t usr/bin "$0"/usr/bin/*
-install -D -t usr/share/doc/hopmesh "$0/usr/share/doc/hopmesh/copyright" --mode=644
+install -D -t usr/share/doc/hopmesh "$0/usr/share/doc/hopmesh/copyright" "$0"/usr/share/doc/hopmesh/LICENSE-* --mode=644
 echo 'NAME=Container' >etc/os-release
 printf '%s\n' root:x:0:0::/:/bin/false nobody:x:65534:65534::/:/bin/false >etc/passwd
 printf '%s\n' root:x:0: nogroup:x:65534: >etc/group

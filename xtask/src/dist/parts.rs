@@ -10,8 +10,8 @@ use std::process::Command;
 use super::architecture::ARCHITECTURES;
 use super::image::{self, Image};
 use super::sbom::Sbom;
-use super::{Architecture, empty, install, rpm, tar};
-use crate::deb::{self, Build, VENDOR, VERSION};
+use super::{Architecture, empty, install, licences, rpm, tar, write};
+use crate::deb::{self, Build, VERSION};
 use crate::process::{Failure, NODE_CRATES, cargo, checkout, profile_folder, run, unusable};
 use crate::setup::{cross, tools};
 
@@ -106,8 +106,7 @@ impl<'a> Release<'a> {
     fn linux(&mut self, architecture: &'static Architecture) -> Result<(), Failure> {
         let Architecture { name, target, debian, .. } = *architecture;
         let crates = deb::all_crates();
-        self.sbom.add_crates(target, &crates)?;
-        let programs = self.compile(cross::build(target, &crates)?, target, &[MUSL_OF_ZIG, STRIP])?;
+        let programs = self.compile(cross::build(target)?, target, &crates, &[MUSL_OF_ZIG, STRIP])?;
         self.tar(&self.stage(&format!("linux-{name}"), &programs, "")?)?;
         let node = Build::for_release(architecture, &programs, self.staging.join(name))?;
         node.pack(self.dist)?;
@@ -121,11 +120,9 @@ impl<'a> Release<'a> {
     }
 
     fn windows(&mut self) -> Result<(), Failure> {
-        self.sbom.add_crates(WINDOWS, NODE_CRATES)?;
         cross::provide_standard_library(WINDOWS)?;
-        let mut build = cargo(["build", "--locked", "--bins", "--target", WINDOWS]);
-        build.args(NODE_CRATES.iter().flat_map(|package| ["--package", package]));
-        let programs = self.compile(build, WINDOWS, &[STRIP])?;
+        let build = cargo(["build", "--locked", "--bins", "--target", WINDOWS]);
+        let programs = self.compile(build, WINDOWS, NODE_CRATES, &[STRIP])?;
         let name = self.stage("windows-x86_64", &programs, ".exe")?;
         let mut zip = Command::new("sh");
         zip.args(["-ec", ZIP, &name]).arg(self.dist.join(format!("{name}.zip"))).arg(&self.unix_s);
@@ -135,6 +132,11 @@ impl<'a> Release<'a> {
     /// Builds the Python package for this machine's processor, and all systems with glibc 2.17 or later.
     fn wheel(&mut self) -> Result<(), Failure> {
         self.sbom.add_crates("host-tuple", &["hopmesh-python"])?;
+        // pyproject.toml includes this file.
+        write(
+            &checkout().join("python/hopmesh").join(licences::FILE),
+            &licences::collect("host-tuple", &["hopmesh-python"])?,
+        )?;
         let mut build = tools::command("maturin");
         build.args([
             "build",
@@ -150,15 +152,24 @@ impl<'a> Release<'a> {
 
     fn macos(&mut self, processor: &str) -> Result<(), Failure> {
         let target = format!("{processor}-apple-darwin");
-        self.sbom.add_crates(&target, NODE_CRATES)?;
-        let programs = self.compile(cross::build(&target, NODE_CRATES)?, &target, &[STRIP])?;
+        let programs = self.compile(cross::build(&target)?, &target, NODE_CRATES, &[STRIP])?;
         self.tar(&self.stage(&format!("macos-{processor}"), &programs, "")?)
     }
 
-    /// Runs a build for `target` with flags for rustc, and returns the folder of its programs.
-    fn compile(&self, mut build: Command, target: &str, flags: &[&str]) -> Result<PathBuf, Failure> {
+    /// Builds `packages` with flags for rustc. Returns the folder with their programs and the licences of their libraries.
+    fn compile(
+        &mut self,
+        mut build: Command,
+        target: &str,
+        packages: &[&str],
+        flags: &[&str],
+    ) -> Result<PathBuf, Failure> {
+        self.sbom.add_crates(target, packages)?;
+        build.args(packages.iter().flat_map(|package| ["--package", package]));
         run(build.args(["--keep-going", "--profile", self.profile]).env("RUSTFLAGS", flags.join(" ")))?;
-        Ok(self.target.join(target).join(profile_folder(self.profile)))
+        let programs = self.target.join(target).join(profile_folder(self.profile));
+        write(&programs.join(licences::FILE), &licences::collect(target, packages)?)?;
+        Ok(programs)
     }
 
     /// Copies both programs and their licences into the folder of an archive, and returns its name.
@@ -174,7 +185,7 @@ impl<'a> Release<'a> {
         for page in ["LICENSE-APACHE", "LICENSE-MIT", "README.md"] {
             copy("644", checkout().join(page), page)?;
         }
-        copy("644", checkout().join(VENDOR).join("LICENSES.txt"), "LICENSE-CONSOLE")?;
+        copy("644", programs.join(licences::FILE), licences::FILE)?;
         Ok(name)
     }
 

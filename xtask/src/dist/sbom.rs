@@ -2,13 +2,12 @@
 //! crates, the console's JavaScript libraries, the compilers' runtime libraries, and Debian's packages in the image.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{empty, write};
+use super::{empty, printed, read, write};
 use crate::deb::{VENDOR, VERSION};
-use crate::process::{Failure, cargo, checkout, command_line, output, run, unusable};
+use crate::process::{Failure, cargo, checkout, run};
 use crate::setup::tools;
 
 /// The libraries that the compilers add, which are in no lock file.
@@ -72,12 +71,4 @@ impl Sbom {
         syft.env("SYFT_FILE_METADATA_SELECTION", "none");
         run(syft.env("SYFT_CHECK_FOR_APP_UPDATE", "false").current_dir(&self.folder))
     }
-}
-
-fn read(path: &Path) -> Result<String, Failure> {
-    fs::read_to_string(path).map_err(|error| unusable(path, &error))
-}
-
-fn printed(command: &mut Command) -> Result<String, Failure> {
-    output(command).ok_or_else(|| Failure::Failed(format!("`{}` failed", command_line(command))))
 }

@@ -7,17 +7,16 @@ use std::process::Command;
 use super::tools;
 use crate::process::{Failure, announce, cargo, output, run, unusable};
 
-/// Creates a cargo command that builds `packages` for `target`, after it has installed what is missing.
+/// Creates a cargo command that builds programs for `target`, after it has installed what is missing.
 ///
 /// # Errors
 /// If something cannot be installed.
-pub(crate) fn build(target: &str, packages: &[&str]) -> Result<Command, Failure> {
+pub(crate) fn build(target: &str) -> Result<Command, Failure> {
     provide_standard_library(target)?;
     tools::ZIG.provide()?;
     tools::ZIGBUILD.provide()?;
     let mut command = tools::command("cargo-zigbuild");
     command.args(["zigbuild", "--locked", "--bins", "--target", target]);
-    command.args(packages.iter().flat_map(|package| ["--package", package]));
     Ok(command)
 }
 
