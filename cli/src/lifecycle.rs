@@ -30,10 +30,10 @@ pub(super) enum Command {
     Invite(invite::Invite),
     /// Join a network with an invite, and start this machine's node
     #[command(after_help = "Example:\n  hopmesh join\n  hopmesh join --invite-file /root/invite\n\n\
-        Without an argument, the invite comes from the systemd credential hopmesh.invite, the variable HOPMESH_INVITE, \
-        or standard input, where the command prompts for it. As an argument, it would stay in your shell history, and \
-        other users could briefly see it. On a member, the command only starts the node, even with a used or expired \
-        invite. With --json, `changed` shows whether it has done anything.")]
+        Without an argument, the invite comes from the file in HOPMESH_INVITE_FILE, the systemd credential \
+        hopmesh.invite, the variable HOPMESH_INVITE, or standard input, where the command prompts for it. As an \
+        argument, it would stay in your shell history, and other users could briefly see it. On a member, the command \
+        only starts the node, even with a used or expired invite. With --json, `changed` shows whether it has done anything.")]
     Join(JoinArguments),
     /// Stop this machine's node; the machine remains a member
     #[command(after_help = "Example:\n  hopmesh down\n\n\

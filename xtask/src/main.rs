@@ -30,13 +30,7 @@ Usage: cargo xtask COMMAND
                      `test netns -- roaming`: only the tests with `roaming` in their name
   bench [ARGUMENTS]  runs the benchmarks, and compares Hopmesh with other tunnels;
                      `bench tunnels`: only the comparison;
-                     `bench hop`: cost of a hop compared with a plain forwarder;
-                     `bench flood`: speed of a node while an attacker replays a handshake;
-                     `bench idle`: traffic of idle nodes;
-                     `bench policy`: time until all nodes apply a new access policy;
-                     `bench start`: start time of a node;
-                     `bench paths`: cost of paths between machines behind NATs;
-                     `bench names`: time until a published name resolves everywhere
+                     `bench NAME`: one of the measurements in CONTRIBUTING.md
   deb [PACKAGE...]   builds the Debian packages and prints their paths; `--profile dev` is faster
   dist [PART...]     builds a release in target/dist: programs, packages, a container image, a bill of
                      materials and checksums; PART is x86_64, aarch64, armv7, windows, python or macos;

@@ -24,7 +24,7 @@ use formats::Fingerprint;
 use nextest::Nextest;
 use summary::Summary;
 
-/// Number of seeds of each kind for `long`, which take half an hour on two cores.
+/// Number of seeds of each kind for `long`, which take 30 to 90 minutes on two cores.
 const LONG_SEEDS: &str = "3000";
 /// Selects the tests of `long` that need root.
 const IN_NAMESPACES: &str = "package(hopmesh-netns-tests)";

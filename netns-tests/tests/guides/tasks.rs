@@ -1,4 +1,4 @@
-//! What happens around the commands of each page, and the effects that its own checks do not show.
+//! Runs the README and the guides, with the events around their commands, and checks effects that the pages do not show.
 
 use std::collections::BTreeSet;
 use std::fs;
