@@ -392,11 +392,11 @@ impl Paths {
         if same.is_none() {
             self.failed_challengers.clear();
         }
-        let mut quality = self.quality(remote).unwrap_or_default();
         let former = self.primary.filter(|_| same.is_none() && self.choice.is_enabled);
-        if let Some(former) = former {
-            quality = self.choice.hand_over_quality(former, remote, now);
-        }
+        let quality = match former {
+            Some(former) => self.choice.hand_over_quality(former, remote, now),
+            None => self.quality(remote).unwrap_or_default(),
+        };
         let check = if self.is_flowing { TRAFFIC_CHECK_ACTIVE } else { PROBE_ACTIVE_INTERVAL };
         let liveness = Liveness::Alive { next: now + check };
         self.primary = Some(Primary { remote, round_trip, liveness, last_probe, quality });
