@@ -84,7 +84,8 @@ fn slot() -> Slot {
 #[tokio::test]
 async fn libtorrent_finds_what_we_store_among_all_nodes() {
     // A value goes to the twenty closest nodes, which must include both libtorrent nodes.
-    let network = Testnet::builder(18).build().unwrap();
+    const OTHER_NODES: u32 = 18;
+    let network = Testnet::builder(OTHER_NODES as usize).build().unwrap();
     let first = Libtorrent::start();
     let mut second = Libtorrent::start();
     second.command(&format!("node {}", first.address.replace(':', " ")));
@@ -95,7 +96,7 @@ async fn libtorrent_finds_what_we_store_among_all_nodes() {
     let value: Vec<u8> = (0..=255).collect();
     // The other nodes do not lead to libtorrent, so a client misses it if they answer much sooner.
     let mut attempts = 1..10;
-    while put(&mut client(&entries), *slot().seed(), &value, 1_800_000_000).await <= 18 {
+    while put(&mut client(&entries), *slot().seed(), &value, 1_800_000_000).await <= OTHER_NODES {
         assert!(attempts.next().is_some(), "the nodes of both implementations must accept the value");
     }
     assert_eq!(second.get(&slot().public_key()), (1_800_000_000, value));
