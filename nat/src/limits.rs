@@ -146,9 +146,9 @@ pub(crate) const MTU_STEP: u16 = 8;
 pub(crate) const MTU_RAISE_INTERVAL: Duration = Duration::from_secs(600);
 /// CONFIRMATION_TIMER: while packets are sent, full-length packets are confirmed to arrive at this interval.
 pub(crate) const MTU_CONFIRM_INTERVAL: Duration = Duration::from_secs(10);
-/// The same interval while we send but receive nothing: a connection stalls like that when its packets no longer fit.
+/// The same interval if long packets pause or get no replies: a connection stalls like that when they no longer fit.
 pub(crate) const MTU_CONFIRM_SILENT: Duration = Duration::from_secs(2);
-/// A path counts as silent when nothing was received for this long.
+/// The minimum length of such a pause or silence.
 pub(crate) const MTU_SILENCE: Duration = Duration::from_millis(500);
 
 // Our own address as others observe it (`observe`).

@@ -7,10 +7,9 @@
 //!    └── another path      └── probes of the settled length are lost, while short ones are answered
 //! ```
 //!
-//! Lengths are those of inner packets. Only a path that carries packets is measured, and only when [`crate::Paths`] is
-//! polled anyway, so an idle peer costs nothing. No packet is rejected for its length until a search is complete; after
-//! that, packets longer than the result are. If a path cannot even carry [`MTU_MIN`], its packets are split into two
-//! datagrams.
+//! Lengths are those of inner packets. Only a path that carries packets is measured, so an idle peer costs nothing.
+//! No packet is rejected for its length until a search is complete; after that, packets longer than the result are.
+//! If a path cannot even carry [`MTU_MIN`], its packets are split into two datagrams.
 
 use crate::limits::{
     MTU_CONFIRM_INTERVAL, MTU_CONFIRM_SILENT, MTU_PROBE_MARGIN, MTU_PROBE_TIMEOUT_MAX, MTU_PROBES_MAX,
@@ -88,6 +87,9 @@ pub struct SizeProbe {
     pub token: u64,
     /// Length of the inner packet that the probe imitates, in bytes.
     pub length: u16,
+    /// Whether the previous probe of this length was lost. If so, call [`crate::Paths::probe_primary`]: only a short
+    /// probe can distinguish an outage from a narrow path.
+    pub is_retry: bool,
 }
 
 /// A length under test.
@@ -96,6 +98,8 @@ struct Trial {
     probe: SizeProbe,
     /// Number of probes sent.
     sent: u32,
+    /// Whether an outage has reset that number. It does so only once, because a very slow path is overdue again and again.
+    has_restarted: bool,
     /// When to send the next probe or give up this length.
     next: Instant,
 }
@@ -105,9 +109,7 @@ enum MtuState {
     Unknown,
     Searching(Range),
     Settled {
-        /// When packets of this length were last known to arrive.
-        confirmed: Instant,
-        /// When to try a longer one.
+        /// When to try a greater length.
         raise: Instant,
     },
 }
@@ -125,6 +127,10 @@ pub struct PathMtu {
     traffic: Traffic,
     /// When the traffic counters last showed received data.
     last_received: Option<Instant>,
+    /// When a probe was last answered.
+    confirmed: Option<Instant>,
+    /// When the counters last suggested that we sent a packet longer than [`WHOLE`]. A confirmation clears it.
+    last_long_packet: Option<Instant>,
     tokens: u64,
 }
 
@@ -141,6 +147,8 @@ impl PathMtu {
             ceiling,
             traffic: Traffic::default(),
             last_received: None,
+            confirmed: None,
+            last_long_packet: None,
             tokens: seed,
         }
     }
@@ -154,7 +162,7 @@ impl PathMtu {
     /// The latest time for the next call of [`PathMtu::poll`]; `None` if the regular polls of the path are enough.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        self.trial.map(|trial| trial.next)
+        self.trial.map(|trial| trial.next).or_else(|| self.black_hole_check())
     }
 
     /// Returns the next probe to send. Call it until it returns `None`.
@@ -167,15 +175,16 @@ impl PathMtu {
             self.trial = None;
         }
         let path = self.path?;
-        let (sends, is_silent) = self.note_traffic(snapshot.traffic, now);
+        let sends = self.note_traffic(snapshot.traffic, now);
         match self.state {
             MtuState::Unknown if sends => self.continue_search(Range::new(path.overhead, self.ceiling), now),
-            MtuState::Settled { raise, .. } if sends && self.trial.is_none() && now >= raise => {
+            MtuState::Settled { raise } if sends && self.trial.is_none() && now >= raise => {
                 self.continue_search(Range::above(self.mtu, path.overhead, self.ceiling), now);
             }
-            MtuState::Settled { .. } if sends => {
-                self.confirm(if is_silent { MTU_CONFIRM_SILENT } else { MTU_CONFIRM_INTERVAL }, now);
+            MtuState::Settled { .. } if self.black_hole_check().is_some_and(|at| now >= at) => {
+                self.confirm(MTU_CONFIRM_SILENT, now);
             }
+            MtuState::Settled { .. } if sends => self.confirm(MTU_CONFIRM_INTERVAL, now),
             MtuState::Unknown | MtuState::Searching(_) | MtuState::Settled { .. } => {}
         }
         self.next_probe(snapshot, now)
@@ -184,10 +193,9 @@ impl PathMtu {
     /// The peer answered a probe.
     pub fn handle_answer(&mut self, token: u64, now: Instant) {
         let Some(trial) = self.trial.take_if(|trial| trial.probe.token == token) else { return };
+        self.confirmed = Some(now);
         if let MtuState::Searching(range) = self.state {
             self.continue_search(range.fits(trial.probe.length), now);
-        } else if let MtuState::Settled { confirmed, .. } = &mut self.state {
-            *confirmed = now;
         }
     }
 
@@ -205,35 +213,50 @@ impl PathMtu {
 
     /// Our own network interfaces have changed, so a larger MTU may be possible now.
     pub fn handle_local_change(&mut self, now: Instant) {
-        if let MtuState::Settled { raise, .. } = &mut self.state {
+        if let MtuState::Settled { raise } = &mut self.state {
             *raise = now;
         }
     }
 
     /// Verifies that full-length packets still arrive, if the last confirmation is older than `interval`.
     fn confirm(&mut self, interval: Duration, now: Instant) {
-        if let MtuState::Settled { confirmed, .. } = self.state
-            && self.trial.is_none()
-            && !self.mtu.is_narrow
-            && now >= confirmed + interval
-        {
+        if self.next_confirmation(interval).is_some_and(|at| now >= at) {
+            self.last_long_packet = None;
             self.start_trial(self.mtu.length, now);
         }
     }
 
-    /// Returns whether packets were sent since the last call, and whether the peer is silent.
-    fn note_traffic(&mut self, traffic: Traffic, now: Instant) -> (bool, bool) {
+    /// The time `interval` after the last confirmation; `None` while probing, or if the MTU cannot be any lower.
+    fn next_confirmation(&self, interval: Duration) -> Option<Instant> {
+        let is_settled = matches!(self.state, MtuState::Settled { .. }) && self.trial.is_none();
+        self.confirmed.filter(|_| is_settled && !self.mtu.is_narrow).map(|confirmed| confirmed + interval)
+    }
+
+    /// When to confirm the MTU because long packets have paused or get no replies (RFC 8899 section 4.3). This must not
+    /// wait for another packet: TCP doubles its pause after each one that is lost.
+    fn black_hole_check(&self) -> Option<Instant> {
+        let silent = self.last_long_packet?.min(self.last_received?) + MTU_SILENCE;
+        Some(silent.max(self.next_confirmation(MTU_CONFIRM_SILENT)?))
+    }
+
+    /// Returns whether packets were sent since the last call.
+    fn note_traffic(&mut self, traffic: Traffic, now: Instant) -> bool {
         let before = std::mem::replace(&mut self.traffic, traffic);
         if traffic.received != before.received || self.last_received.is_none() {
             self.last_received = Some(now);
         }
-        let is_silent = self.last_received.is_some_and(|last_received| now >= last_received + MTU_SILENCE);
-        (traffic.sent != before.sent, is_silent)
+        if traffic.sent > before.sent + u64::from(WHOLE) {
+            self.last_long_packet = Some(now);
+        }
+        traffic.sent != before.sent
     }
 
     /// Sends the next probe of the current trial if it is due, or gives up its length.
     fn next_probe(&mut self, snapshot: &PathSnapshot, now: Instant) -> Option<SizeProbe> {
         let timeout = snapshot.round_trip.map_or(MTU_PROBE_TIMEOUT_MAX, |usual| usual * 2 + MTU_PROBE_MARGIN);
+        if let Some(trial) = self.trial.as_mut().filter(|trial| snapshot.is_overdue && !trial.has_restarted) {
+            (trial.sent, trial.has_restarted) = (0, true);
+        }
         loop {
             let trial = self.trial.as_mut().filter(|trial| now >= trial.next)?;
             trial.next = now + timeout.min(MTU_PROBE_TIMEOUT_MAX);
@@ -243,7 +266,7 @@ impl PathMtu {
             }
             if trial.sent < MTU_PROBES_MAX {
                 trial.sent += 1;
-                return Some(trial.probe);
+                return Some(SizeProbe { is_retry: trial.sent > 1, ..trial.probe });
             }
             let length = trial.probe.length;
             self.give_up(length, now);
@@ -271,7 +294,7 @@ impl PathMtu {
                 self.start_trial(length, now);
             }
             Step::Found(length) => {
-                self.state = MtuState::Settled { confirmed: now, raise: now + MTU_RAISE_INTERVAL };
+                self.state = MtuState::Settled { raise: now + MTU_RAISE_INTERVAL };
                 self.mtu =
                     Mtu { length: length.unwrap_or(MTU_MIN), is_measured: true, is_narrow: length.is_none() };
                 self.trial = None;
@@ -281,7 +304,8 @@ impl PathMtu {
 
     fn start_trial(&mut self, length: u16, now: Instant) {
         self.tokens = self.tokens.wrapping_add(1);
-        self.trial = Some(Trial { probe: SizeProbe { token: self.tokens, length }, sent: 0, next: now });
+        let probe = SizeProbe { token: self.tokens, length, is_retry: false };
+        self.trial = Some(Trial { probe, sent: 0, has_restarted: false, next: now });
     }
 }
 

@@ -47,7 +47,7 @@ impl Lab {
     }
 
     fn look(&mut self) {
-        self.traffic.sent += u64::from(self.sends);
+        self.traffic.sent += if self.sends { u64::from(MTU_ASSUMED) } else { 0 };
         self.traffic.received += u64::from(self.hears);
         let round_trip = Some(Duration::from_millis(20));
         let look =
@@ -211,12 +211,80 @@ fn a_black_hole_lowers_the_mtu() {
 }
 
 #[test]
+fn a_black_hole_is_detected_while_the_sender_backs_off() {
+    for searches_upwards in [false, true] {
+        let mut lab = Lab::new(1440);
+        lab.interface = 1440;
+        lab.look();
+        (lab.interface, lab.carries) = (MTU_MAX, 1300);
+        if searches_upwards {
+            lab.mtu.handle_local_change(lab.now);
+        }
+        lab.look();
+        (lab.sends, lab.hears) = (false, false);
+        let end = lab.now + MTU_CONFIRM_SILENT + SECOND;
+        // A path without traffic is rarely polled, so only the deadlines count.
+        while let Some(deadline) = lab.mtu.deadline().filter(|at| *at < end) {
+            lab.now = deadline;
+            lab.look();
+        }
+        assert_eq!(lab.mtu.mtu(), SHORTEST, "searches upwards: {searches_upwards}");
+    }
+}
+
+#[test]
+fn short_packets_of_another_flow_do_not_hide_a_black_hole() {
+    let mut lab = Lab::new(1440);
+    lab.interface = 1440;
+    lab.look();
+    (lab.carries, lab.sends) = (1300, false);
+    for _ in 0..20 {
+        lab.traffic.sent += 84;
+        lab.run(LOOK);
+    }
+    assert_eq!(lab.mtu.mtu(), SHORTEST);
+}
+
+#[test]
+fn rare_long_packets_without_replies_still_raise_the_mtu() {
+    let mut lab = Lab::new(1440);
+    assert_eq!(lab.found(), measured(1440));
+    (lab.carries, lab.sends, lab.hears) = (8940, false, false);
+    lab.run(MTU_RAISE_INTERVAL);
+    lab.traffic.sent += 1440;
+    assert_eq!(lab.found(), measured(8940));
+}
+
+#[test]
+fn silence_costs_one_probe_after_a_long_packet_and_none_after_a_short_one() {
+    for (length, probes) in [(1440, 1), (100, 0)] {
+        let mut lab = Lab::new(1440);
+        lab.interface = 1440;
+        (lab.sends, lab.hears, lab.traffic.sent) = (false, false, 100);
+        lab.run(MTU_CONFIRM_SILENT);
+        lab.probes.clear();
+        lab.traffic.sent += length;
+        assert_eq!((lab.found(), lab.probes.len(), lab.mtu.deadline()), (measured(1440), probes, None));
+    }
+}
+
+#[test]
 fn a_total_outage_leaves_the_mtu_unchanged() {
     let mut lab = Lab::new(1440);
     assert_eq!(lab.found(), measured(1440));
     (lab.is_overdue, lab.hears) = (true, false);
     lab.run(600 * SECOND);
     assert_eq!(lab.mtu.mtu(), measured(1440));
+}
+
+#[test]
+fn a_search_ends_on_a_path_that_is_often_overdue() {
+    let mut lab = Lab::new(MTU_MIN);
+    for round in 0..200 {
+        lab.is_overdue = round % 2 == 0;
+        lab.run(2 * LOOK);
+    }
+    assert_eq!(lab.mtu.mtu(), measured(MTU_MIN));
 }
 
 #[test]

@@ -81,6 +81,18 @@ impl Paths {
         Some(self.before_challenge_ends(next, reason))
     }
 
+    /// Probes the primary path now, unless a probe is under way or its traffic causes probes anyway.
+    pub fn probe_primary(&mut self, now: Instant) {
+        if let Some(primary) = &mut self.primary
+            && matches!(primary.liveness, Liveness::Alive { .. })
+            && !self.is_flowing
+        {
+            let next = now + primary.timeout();
+            primary.liveness = Liveness::Suspect { unanswered: 0, next, urgency: RetryUrgency::InUse };
+            self.queue.push_back(primary.remote);
+        }
+    }
+
     /// Whether a check that is due soon can be done now, because nothing has been sent or received.
     fn can_check_early(&self, next: Instant, traffic: Traffic, now: Instant) -> bool {
         let is_soon = next.saturating_duration_since(now) <= TRAFFIC_CHECK_SLACK;

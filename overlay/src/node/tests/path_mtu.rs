@@ -82,6 +82,23 @@ fn an_mtu_black_hole_is_detected() {
 }
 
 #[test]
+fn a_short_outage_after_a_transfer_leaves_the_mtu_unchanged() {
+    for tenths in 0..20 {
+        let mut lab = Lab::with(&["b"]);
+        while !lab.mtu(0, 1).is_measured {
+            lab.chat(SECOND / 10);
+        }
+        lab.send(0, 1, &[0; 1300]);
+        lab.run(SECOND / 10 * tenths);
+        lab.lose = Box::new(|_| true);
+        lab.run(3 * SECOND);
+        lab.lose = Box::new(|_| false);
+        lab.chat(10 * SECOND);
+        assert_eq!(lab.mtu(0, 1), measured(1440), "the outage began after {tenths} tenths of a second");
+    }
+}
+
+#[test]
 fn the_mtu_is_measured_again_after_roaming() {
     let mut lab = Lab::with_wires(&["b"], 8972, 8972);
     lab.chat(3 * SECOND);
