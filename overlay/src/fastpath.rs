@@ -57,8 +57,10 @@ pub enum Outbound {
     Deliver(Port),
     /// Send the source an ICMP error, and count the drop.
     Unreachable(Unreachable, DropReason),
-    /// Send the source the longest packet that fits, in bytes.
+    /// Drop the packet, and report this MTU, in bytes, to the source.
     TooBig(u16),
+    /// Like [`Outbound::Sealed`], but a TCP segment exceeded this measured MTU and was split. Report the MTU to the source.
+    Split(u16),
     /// Drop the packet.
     Drop(DropReason),
 }

@@ -75,12 +75,17 @@ impl<D: Device> Worker<D> {
             }
             Outbound::TooBig(mtu) => {
                 self.shared.drops.count(DropReason::TooBig);
-                let report =
-                    Packet::parse(packet).ok().and_then(|p| icmp::too_big(packet, p.destination, mtu));
-                self.report(tables, report, sending);
+                self.report_mtu(tables, packet, mtu, sending);
             }
+            Outbound::Split(mtu) => self.report_mtu(tables, packet, mtu, sending),
             Outbound::Drop(reason) => self.shared.drops.count(reason),
         }
+    }
+
+    /// Reports the path MTU to the source of a packet.
+    fn report_mtu(&self, tables: &Tables, packet: &[u8], mtu: u16, sending: &mut Sending) {
+        let report = Packet::parse(packet).ok().and_then(|p| icmp::too_big(packet, p.destination, mtu));
+        self.report(tables, report, sending);
     }
 
     /// Delivers a packet through a port.

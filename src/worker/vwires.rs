@@ -63,7 +63,7 @@ impl<D: Device> Worker<D> {
         match outbound_vwire(tables, end, offload, frame, &mut sending.batches, &mut send) {
             Outbound::Sealed => {}
             Outbound::Deliver(to) => self.write_vwire(to, offload, once(&*frame)),
-            Outbound::TooBig(mtu) => {
+            Outbound::TooBig(mtu) | Outbound::Split(mtu) => {
                 self.shared.drops.count(DropReason::TooBig);
                 if let Some(report) = wire::frame::too_big(frame, end.is_ethernet, mtu) {
                     self.write_vwire(Port::Vwire(port), Offload::NONE, once(&report[..]));

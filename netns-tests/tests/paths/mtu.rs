@@ -1,6 +1,7 @@
 //! Packet sizes on cables with different MTUs, and behind a router that silently drops packets that are too long.
 
-use std::net::{IpAddr, UdpSocket};
+use std::io::{Read, Write};
+use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use netns_tests::{
@@ -148,6 +149,29 @@ fn the_mtu_follows_a_path_that_becomes_narrow() {
     internet.narrow(1400);
     transfers((&a, &up), (&b, &joined));
     await_mtu(&a, &joined, 1400);
+}
+
+#[test]
+fn an_open_connection_learns_a_lower_mtu_without_a_drop() {
+    let internet = Internet::new();
+    let [a, b] = ["a", "b"].map(|name| internet.public_on(name, Underlay::V4, None));
+    a.up();
+    let joined = b.join(&a.invite(&[]));
+    await_mtu(&a, &joined, 1500);
+    let listener = b.enter(|| TcpListener::bind((joined.v4, 7000)).unwrap());
+    let mut sender = a.enter(|| TcpStream::connect((joined.v4, 7000)).unwrap());
+    let (mut receiver, _) = listener.accept().unwrap();
+    receiver.set_read_timeout(Some(DEADLINE)).unwrap();
+    internet.narrow(1400);
+    await_mtu(&a, &joined, 1400);
+    // One segment for the connection, but too long for the path.
+    let mut data = [0; 1340];
+    sender.write_all(&data).unwrap();
+    receiver.read_exact(&mut data).unwrap();
+    wait_until("the kernel has learned the MTU", DEADLINE, || {
+        a.run(&["ip", "route", "get", &joined.v4.to_string()]).ok().contains("mtu 13").then_some(())
+    });
+    assert_eq!(a.status()["drops"]["too_big"].as_u64().unwrap_or(0), 0);
 }
 
 #[test]

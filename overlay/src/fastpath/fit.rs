@@ -3,7 +3,7 @@
 //! | packet longer than the path MTU | MTU not yet measured | MTU measured |
 //! |---|---|---|
 //! | TCP superpacket | shorter segments | shorter segments |
-//! | single TCP segment | shorter segments | rejected |
+//! | single TCP segment | shorter segments | shorter segments and an ICMP error; rejected towards guests and wires |
 //! | IPv4 without "don't fragment" | sent whole | IPv4 fragments |
 //! | anything else | sent whole | rejected |
 //!
@@ -90,20 +90,29 @@ fn fit_long(
     packet: &mut [u8],
     mtu: PacketLimits,
 ) -> Result<Form, Outbound> {
-    let longest = usize::from(mtu.whole);
     if mtu.is_measured {
-        let fragments = Fragments::of(&parsed, packet, longest).ok_or(Outbound::TooBig(mtu.length))?;
+        let fragments =
+            Fragments::of(&parsed, packet, mtu.whole.into()).ok_or(Outbound::TooBig(mtu.length))?;
         // The receiver reassembles the packet before it verifies the checksum, which covers all of it.
         complete(offload, packet);
         return Ok(Form::Fragments(fragments));
     }
-    if let Some(transport) = Transport::of(&parsed, packet)
-        && may_be_split(offload, &parsed, &transport, packet)
-        && let Some(split) = Segmenter::of_one(parsed, transport, longest)
-    {
+    if let Some(split) = split_segment(offload, parsed, packet, mtu.whole) {
         return Ok(Form::Segments(split));
     }
     leave_checksum_out(offload, &parsed, packet).map(Form::Whole).ok_or(MALFORMED)
+}
+
+/// Splits a single TCP segment into packets of at most `longest` bytes, if that is possible.
+#[cold]
+pub(super) fn split_segment(
+    offload: Offload,
+    parsed: Packet,
+    packet: &[u8],
+    longest: u16,
+) -> Option<Segmenter> {
+    let transport = Transport::of(&parsed, packet).filter(|it| may_be_split(offload, &parsed, it, packet))?;
+    Segmenter::of_one(parsed, transport, longest.into())
 }
 
 /// Whether this TCP segment can be split without changing its meaning. If its checksum is wrong, the receiver must

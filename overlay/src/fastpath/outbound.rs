@@ -1,6 +1,6 @@
 //! From a port to the network: packets become encrypted datagrams.
 
-use super::fit::{Form, fit, needs_two_datagrams};
+use super::fit::{Form, fit, needs_two_datagrams, split_segment};
 use super::segment_batch::{Destination, SegmentBatch, SegmentBatches};
 use super::segmenter::Segmenter;
 use super::{GUEST_MTU, Outbound, Queued, broadcast};
@@ -66,8 +66,14 @@ pub fn outbound(
     if way.mtu.is_measured && is_syn(&parsed, packet) {
         clamp_mss(&parsed, packet, way.mtu.whole(), offload.checksum.is_none());
     }
-    let form = match fit(offload, parsed, packet, way.mtu.into()) {
-        Ok(form) => form,
+    let (form, success) = match fit(offload, parsed, packet, way.mtu.into()) {
+        Ok(form) => (form, Outbound::Sealed),
+        // If we dropped a retransmission, Linux could wait for a doubled timeout despite the ICMP error.
+        Err(Outbound::TooBig(mtu))
+            if let Some(split) = split_segment(offload, parsed, packet, way.mtu.whole()) =>
+        {
+            (Form::Segments(split), Outbound::Split(mtu))
+        }
         Err(outcome) => return outcome,
     };
     if !tables.routes.shares.is_empty()
@@ -95,7 +101,7 @@ pub fn outbound(
         Ok(count) => {
             way.shared.tx_bytes.fetch_add(length, Relaxed);
             way.shared.tx_packets.fetch_add(count, Relaxed);
-            Outbound::Sealed
+            success
         }
         Err(outcome) => outcome,
     }

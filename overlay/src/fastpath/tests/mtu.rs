@@ -156,7 +156,7 @@ fn a_tcp_superpacket_is_segmented_to_the_path_mtu() {
 }
 
 #[test]
-fn a_long_tcp_segment_is_split_until_the_path_is_measured() {
+fn a_long_tcp_segment_is_split_and_its_source_learns_a_measured_mtu() {
     let assumed = Path::new(ASSUMED);
     let measured = Path::new(MEASURED);
     for family in [0, 1] {
@@ -169,7 +169,7 @@ fn a_long_tcp_segment_is_split_until_the_path_is_measured() {
         let out = assumed.fits(Offload::NONE, &whole);
         assert_eq!(stream(&out), payload);
         assert_eq!(stream(&assumed.fits(left_out(&whole, None), &partial(&whole))), payload);
-        assert_eq!(measured.cross(Offload::NONE, &whole).0, Outbound::TooBig(1300));
+        assert_eq!(measured.cross(Offload::NONE, &whole), (Outbound::Split(1300), out));
         // Segments with a wrong checksum, SYN, RST or URG must not be split.
         let at = whole.len() - 8900 - 20;
         for (position, value) in
@@ -179,6 +179,7 @@ fn a_long_tcp_segment_is_split_until_the_path_is_measured() {
             other[position] = value;
             let other = if position == at + 13 { summed(other) } else { other };
             assert_eq!(assumed.cross(Offload::NONE, &other).1.len(), 1, "{value:x}");
+            assert_eq!(measured.cross(Offload::NONE, &other), (Outbound::TooBig(1300), vec![]));
         }
     }
 }

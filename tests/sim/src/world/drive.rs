@@ -90,7 +90,7 @@ impl World {
         );
         let Some(up) = self.machines[machine].up() else { return };
         match outcome {
-            Outbound::Sealed => {
+            Outbound::Sealed | Outbound::Split(_) => {
                 self.batches.take_queued().for_each(|packet| up.shaper.handle_packet(&tables, packet, now));
                 for (remote, bytes) in self.batches.take() {
                     self.transmit(machine, remote, None, bytes);

@@ -28,7 +28,7 @@ impl Lab {
         let outcome =
             fastpath::outbound(&machine.tables, from, Offload::NONE, &mut bytes, batches, &mut |_| {});
         match &outcome {
-            Outbound::Sealed => {
+            Outbound::Sealed | Outbound::Split(_) => {
                 let from = machine.remote;
                 for (to, bytes) in self.batches.take() {
                     self.fly(Flight { from, to, bytes, ttl: None });
