@@ -91,7 +91,9 @@ fn wires_follow_a_relayed_path_that_becomes_narrow() {
         transfers(client, server);
         internet.narrow(1300);
         transfers(client, server);
-        assert_eq!(peer(&a.status(), "c")["path"]["mtu"], 1280);
+        // Packets already arrive during the search, and must still do so with its result.
+        until("a has measured the MTU", || peer(&a.status(), "c")["path"]["mtu"] == 1280);
+        transfers(client, server);
     });
 }
 
