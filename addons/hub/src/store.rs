@@ -61,9 +61,6 @@ impl Store {
                 if has_failed {
                     return;
                 }
-                if let Err(error) = writer.compact() {
-                    tracing::warn!("{}", explain(&writer.path, &error));
-                }
             }
         };
         std::thread::Builder::new().name(name.into()).spawn(write)?;
@@ -123,6 +120,10 @@ impl Writer {
         }
         drop(table);
         transaction.commit()?;
+        // Compact before measuring, or the disk would still seem full after a queue has drained.
+        if let Err(error) = self.compact() {
+            tracing::warn!("{}", explain(&self.path, &error));
+        }
         Ok(self.room())
     }
 
