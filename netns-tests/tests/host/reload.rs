@@ -41,8 +41,11 @@ fn a_running_node_reloads_its_configuration_without_interruption() {
     assert_eq!((&told["at_start"], &told["at_joining"]), (&json!(["listen.port"]), &json!(["node.name"])));
     let text = scraped(&a).expect("the metrics must be served after the reload");
     assert!(text.contains("hopmesh_peer_sent_bytes_total{peer=\"b\"}"), "{text}");
-    let printed = a.json(&["metrics"])["text"].clone();
-    assert_eq!(printed.as_str().expect("the field must be a string").lines().count(), text.lines().count());
+    // The first message of each kind adds lines.
+    wait_until("the command prints the same metrics", DEADLINE, || {
+        let printed = a.json(&["metrics"])["text"].as_str()?.lines().count();
+        (printed == scraped(&a)?.lines().count()).then_some(())
+    });
     wait_until("b knows the service", DEADLINE, || services(&b).contains(&"web".to_owned()).then_some(()));
     let problems = a.status()["problems"].to_string();
     assert!(problems.contains("listen.port"), "{problems}");

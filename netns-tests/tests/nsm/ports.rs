@@ -92,7 +92,10 @@ fn wires_follow_a_relayed_path_that_becomes_narrow() {
         internet.narrow(1300);
         transfers(client, server);
         // Packets already arrive during the search, and must still do so with its result.
-        until("a has measured the MTU", || peer(&a.status(), "c")["path"]["mtu"] == 1280);
+        until("a has measured the MTU", || {
+            client.await_ping(ip(SERVER[0]), DEADLINE);
+            peer(&a.status(), "c")["path"]["mtu"] == 1280
+        });
         transfers(client, server);
     });
 }

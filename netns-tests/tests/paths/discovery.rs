@@ -12,7 +12,9 @@ const BY_DHT: Duration = Duration::from_secs(90);
 const LAN_ONLY: &str = "[dht]\nenabled = false\n[port_mapping]\nenabled = false\n";
 
 fn connected(machine: &Machine, to: &str) -> bool {
-    peer(&machine.status(), to)["state"] == "connected"
+    let status = machine.status();
+    let peers = status["peers"].as_array().expect("a status has peers");
+    peers.iter().any(|peer| peer["name"] == to && peer["state"] == "connected")
 }
 
 fn await_connected(machine: &Machine, to: &str, patience: Duration) {

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use netns_tests::{DEADLINE, Lab, Machine, Office, Up, hashed_transfer, wait_until};
+use netns_tests::{DEADLINE, Lab, Machine, Office, PathKind, Up, await_path, hashed_transfer, wait_until};
 use serde_json::Value;
 
 const OFFICE: &str = "192.168.9.0/24";
@@ -281,9 +281,7 @@ fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
     let beyond = far.join(&founder.invite(&[]));
     let peer = far.underlay4().expect("IPv4");
     let whole = "198.51.100.0/24";
-    wait_until("the peer answers", DEADLINE, || {
-        (netns_tests::peer(&member.status(), "far")["state"] == "connected").then_some(())
-    });
+    await_path(&member, "far", DEADLINE, PathKind::is_direct);
     member.configure(&format!("[routes]\naccept = ['{OFFICE}', '{whole}']\n"));
     member.json(&["reload"]);
     serve(&founder, &router, &[(whole, &[whole])]);

@@ -17,6 +17,7 @@ fn a_node_without_privileges_answers_pings_and_names_and_keeps_its_mode() {
     }
     b.stop();
     b.run_node(&["up"]);
+    a.await_ping(joined.v4.into(), DEADLINE);
     let status = b.status();
     assert_eq!((&status["is_userspace"], &status["problems"]), (&json!(true), &json!([])));
 }
