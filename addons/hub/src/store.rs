@@ -199,7 +199,6 @@ mod tests {
         store.commit([("last".into(), Some(vec![1; 100_000].into()))].into()).await.unwrap();
         assert!(allocated() > 20_000_000);
         store.commit(keys().map(|key| (key, None)).collect()).await.unwrap();
-        store.commit(Changes::new()).await.unwrap();
         assert!(allocated() < DISK_RESERVE, "{}", allocated());
     }
 

@@ -43,8 +43,10 @@ fn a_running_node_reloads_its_configuration_without_interruption() {
     assert!(text.contains("hopmesh_peer_sent_bytes_total{peer=\"b\"}"), "{text}");
     // The first message of each kind adds lines.
     wait_until("the command prints the same metrics", DEADLINE, || {
-        let printed = a.json(&["metrics"])["text"].as_str()?.lines().count();
-        (printed == scraped(&a)?.lines().count()).then_some(())
+        let printed = a.json(&["metrics"])["text"].clone();
+        let printed = printed.as_str().expect("the field must be a string");
+        let served = scraped(&a).expect("the metrics must still be served");
+        (printed.lines().count() == served.lines().count()).then_some(())
     });
     wait_until("b knows the service", DEADLINE, || services(&b).contains(&"web".to_owned()).then_some(()));
     let problems = a.status()["problems"].to_string();
