@@ -42,8 +42,9 @@ impl BugReport {
         // Read the configuration only once, so that the masks are based on the printed text.
         let configuration = ConfigFile::of(context).read();
         let settings = configuration.as_ref().map(|read| read.settings.clone()).map_err(Clone::clone);
-        let inputs = doctor::inputs(context, settings)?;
-        let sections = sections(&inputs, &configuration);
+        let mut inputs = doctor::inputs(context, settings)?;
+        let findings = doctor::examine(context, &mut inputs)?;
+        let sections = sections(&inputs, findings, &configuration);
         let redactor = redactor(&inputs, &sections);
         let text = report(sections, &redactor);
         // Create the file last, so that an interrupted command leaves nothing behind.
@@ -115,10 +116,14 @@ fn without_passwords(configuration: &str) -> String {
     configuration.lines().map(kept).collect::<Vec<_>>().join("\n")
 }
 
-fn sections(inputs: &Inputs, configuration: &Result<Configuration, String>) -> Vec<Section> {
+fn sections(
+    inputs: &Inputs,
+    findings: Vec<doctor::Finding>,
+    configuration: &Result<Configuration, String>,
+) -> Vec<Section> {
     let mut sections = vec![
         ("version", format!("hopmesh {}", env!("CARGO_PKG_VERSION"))),
-        ("doctor", doctor::plain_text(doctor::examine(inputs))),
+        ("doctor", doctor::plain_text(findings)),
     ];
     let status = match &inputs.reached {
         Reached::Up(answers) => pretty(&answers.status),

@@ -43,7 +43,7 @@ pub(crate) struct Doctor {}
 impl Doctor {
     pub(crate) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let settings = ConfigFile::of(context).read().map(|configuration| configuration.settings);
-        let findings = examine(&inputs(context, settings)?);
+        let findings = examine(context, &mut inputs(context, settings)?)?;
         context.print(&findings_json(&findings), lines(findings.clone(), context.screen))?;
         if count(&findings, "failed") > 0 { Err(Failure::AlreadyReported) } else { Ok(()) }
     }
@@ -148,9 +148,24 @@ fn reach(context: &Context<'_>) -> Result<Reached, Failure> {
     })
 }
 
-/// Runs all checks, each after those that it depends on. This takes a few seconds at most, because every wait has a
+/// Runs all checks. They compare the machine with the daemon's earlier answers. If one fails, and the daemon has changed
+/// its MTU, name or addresses meanwhile, they run once more with its new answers.
+pub(crate) fn examine(context: &Context<'_>, inputs: &mut Inputs) -> Result<Vec<Finding>, Failure> {
+    let findings = run_checks(inputs);
+    if count(&findings, "failed") > 0
+        && let Reached::Up(old) = &mut inputs.reached
+        && let Reached::Up(new) = reach(context)?
+        && (old.status.interface != new.status.interface || old.status.node != new.status.node)
+    {
+        *old = new;
+        return Ok(run_checks(inputs));
+    }
+    Ok(findings)
+}
+
+/// Runs each check after those that it depends on. This takes a few seconds at most, because every wait has a
 /// timeout.
-pub(crate) fn examine(inputs: &Inputs) -> Vec<Finding> {
+fn run_checks(inputs: &Inputs) -> Vec<Finding> {
     let with_answers =
         |check: &dyn Fn(&Answers) -> Outcome| inputs.answers().map_or_else(|skipped| skipped, check);
     // These checks are about the machine's side of a TUN device.
@@ -166,7 +181,7 @@ pub(crate) fn examine(inputs: &Inputs) -> Vec<Finding> {
         ("port", port::check(inputs)),
         ("firewall", with_answers(&|answers| firewall::check(&answers.status))),
         ("routes", with_tun(&|| with_answers(&|answers| host::routes(&answers.status)))),
-        ("MTU", with_tun(&|| with_answers(&|answers| mtu::check(&answers.status)))),
+        ("MTU", with_tun(&|| with_answers(&|answers| mtu::check(inputs, &answers.status)))),
         ("names", with_tun(&|| with_answers(&|answers| dns::check(inputs, &answers.status)))),
         ("DHT", with_answers(&|answers| daemon::judge_dht(answers.netcheck.dht.as_ref()))),
         ("version", version::check(inputs)),

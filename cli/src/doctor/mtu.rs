@@ -5,7 +5,7 @@ use platform::doctor::{self, advice};
 use platform::inspect;
 use wire::datagram::OVERHEAD;
 
-use super::Outcome;
+use super::{Inputs, Outcome};
 
 /// The minimum MTU for mesh packets on every path, in bytes.
 const MESH_MTU_MIN: u32 = MTU_MIN as u32;
@@ -19,6 +19,8 @@ struct MtuFacts {
     interface: String,
     /// The MTU that the daemon has set.
     wanted: u32,
+    /// Whether the configuration is known to leave the MTU to the daemon, which lowers it with a delay.
+    is_automatic: bool,
     /// The current MTU of the interface; `None` if the interface does not exist.
     actual: Option<u32>,
     /// The largest MTU measured on a path to a peer.
@@ -27,13 +29,14 @@ struct MtuFacts {
     underlay: Option<(String, u32)>,
 }
 
-pub(super) fn check(status: &api::StatusReply) -> Outcome {
+pub(super) fn check(inputs: &Inputs, status: &api::StatusReply) -> Outcome {
     let api::Interface { name, mtu } = status.interface.clone().unwrap_or_default();
     let found = status.peers.iter().filter_map(|peer| peer.path.as_ref()?.mtu);
     judge(&MtuFacts {
         actual: inspect::interface_mtu(&name),
         interface: name,
         wanted: mtu,
+        is_automatic: inputs.settings.as_ref().is_ok_and(|settings| settings.interface.mtu.is_none()),
         widest: found.max(),
         underlay: doctor::default_interface()
             .and_then(|name| Some((name.clone(), inspect::interface_mtu(&name)?))),
@@ -41,7 +44,7 @@ pub(super) fn check(status: &api::StatusReply) -> Outcome {
 }
 
 fn judge(facts: &MtuFacts) -> Outcome {
-    let MtuFacts { interface, wanted, actual, widest, underlay } = facts;
+    let MtuFacts { interface, wanted, is_automatic, actual, widest, underlay } = facts;
     let mut found = Vec::new();
     match actual {
         None => found.push(Outcome::failed(
@@ -57,7 +60,8 @@ fn judge(facts: &MtuFacts) -> Outcome {
         )),
         Some(_) => {}
     }
-    if let Some(widest) = widest.filter(|widest| *widest >= MESH_MTU_MIN && widest < wanted) {
+    if !is_automatic && let Some(widest) = widest.filter(|widest| *widest >= MESH_MTU_MIN && widest < wanted)
+    {
         found.push(Outcome::warning(
             format!("{interface} has an MTU of {wanted}, but no path supports more than {widest}"),
             "if this lasts for more than ten minutes, remove `[interface] mtu` from the configuration",
@@ -81,7 +85,7 @@ mod tests {
 
     fn facts(wanted: u32, actual: Option<u32>, widest: Option<u32>, underlay: u32) -> MtuFacts {
         let underlay = Some(("eth0".to_owned(), underlay));
-        MtuFacts { interface: "hm-home".to_owned(), wanted, actual, widest, underlay }
+        MtuFacts { interface: "hm-home".to_owned(), wanted, is_automatic: false, actual, widest, underlay }
     }
 
     #[test]
@@ -94,5 +98,11 @@ mod tests {
         assert_eq!(judge(&facts(1440, Some(1440), Some(1280), 1500)).word(), "warning");
         let narrow = judge(&facts(1420, Some(1420), None, 1300));
         assert!(narrow.word() == "warning" && narrow.reason().contains("eth0"), "{narrow:?}");
+    }
+
+    #[test]
+    fn an_mtu_that_the_daemon_will_lower_by_itself_is_no_fault() {
+        let facts = MtuFacts { is_automatic: true, ..facts(1440, Some(1440), Some(1420), 1500) };
+        assert_eq!(judge(&facts).word(), "ok");
     }
 }

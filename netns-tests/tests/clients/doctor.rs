@@ -3,7 +3,8 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-use netns_tests::{DEADLINE, Done, Lab, Machine, Up, wait_until, with_mount};
+use netns_tests::{DEADLINE, Done, Lab, Machine, Underlay, Up, wait_until, with_mount};
+use rustix::process::Signal;
 use serde_json::Value;
 
 /// Disables the DHT, which the lab lacks, and leaves the host's resolver alone.
@@ -63,7 +64,6 @@ fn is_healthy(machine: &Machine) {
 fn the_doctor_reports_each_fault_and_none_on_a_healthy_pair() {
     let lab = Lab::new();
     let (a, up, b, _) = pair(&lab);
-    // The MTU of the interface increases when the path has been measured.
     wait_until("both are healthy", DEADLINE, || {
         let all = [&a, &b].map(|machine| faults(&examined(machine).0));
         all.iter().all(Vec::is_empty).then_some(())
@@ -98,6 +98,38 @@ fn the_doctor_reports_each_fault_and_none_on_a_healthy_pair() {
 
     a.kill();
     names(&a, "daemon", &["no daemon is running"]);
+}
+
+#[test]
+fn an_mtu_that_the_daemon_changes_during_the_checks_is_no_fault() {
+    let lab = Lab::new();
+    // Over IPv6, the measured MTU would equal the initial one.
+    let [a, b] = ["a", "b"].map(|name| lab.machine_on(name, Underlay::V4));
+    a.up();
+    // `doctor` runs `nft` after it has read the status, and before it looks at the interface. The first run pauses it.
+    let nft = a.folder().join("nft");
+    let script = "#!/bin/sh\n[ -e $MARK ] || { kill -STOP $PPID; touch $MARK; }\nexit 1\n";
+    let mark = a.folder().join("paused");
+    fs::write(&nft, script).expect("the test's folder must be writable");
+    fs::set_permissions(&nft, Permissions::from_mode(0o755)).expect("the test owns the file");
+    let wrap = with_mount(&format!(
+        "export MARK={} && mount --bind {} /usr/sbin/nft",
+        mark.display(),
+        nft.display()
+    ));
+    let mut doctor = a.launch(&wrap.each_ref().map(String::as_str), &["doctor"], None);
+    wait_until("the doctor is paused", DEADLINE, || mark.exists().then_some(()));
+
+    let mtu = || a.status()["interface"]["mtu"].clone();
+    let before = mtu();
+    let joined = b.join(&a.invite(&[]));
+    wait_until("the path has been measured", DEADLINE, || {
+        a.must_ping(joined.v4.into());
+        (mtu() != before).then_some(())
+    });
+    doctor.signal(Signal::CONT);
+    let said = doctor.done(DEADLINE).stdout.parse().expect("the output must be JSON");
+    assert!(faults(&said).iter().all(|(check, _)| check != "MTU"), "{said:#}");
 }
 
 #[test]
