@@ -198,10 +198,11 @@ impl<E: Engine> Runner<E> {
 
     async fn commit(&self) -> Result<()> {
         let changes = self.state.borrow_mut().commits.start(Instant::now());
+        self.state.borrow_mut().engine.handle_commit_start();
         self.committed.notify_waiters();
         let room = self.store.commit(changes).await?;
         let state = &mut *self.state.borrow_mut();
-        state.engine.set_disk_room(room.saturating_sub(state.commits.uncommitted()));
+        state.engine.set_disk_room(room);
         state.outputs = state.commits.finish();
         state.apply_outputs();
         self.committed.notify_waiters();

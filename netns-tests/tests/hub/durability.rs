@@ -1,7 +1,7 @@
 //! Acknowledged messages, retained messages and wills survive outages, restarts and crashes.
 #![cfg(test)]
 
-use netns_tests::{AddOn, DEADLINE, Hub, Lab, wait_until};
+use netns_tests::{AddOn, DEADLINE, Hub, Lab, Machine, wait_until};
 
 use super::mosquitto::{payloads, shell, subscribe};
 
@@ -75,24 +75,60 @@ fn a_message_is_not_acknowledged_if_the_disk_fails() {
     assert_eq!(shell(&a, "exec mosquitto_sub -c -i logger -q 1 -t meter -C 1"), "stored\n");
 }
 
-#[test]
-fn a_small_disk_limits_the_queues_and_lets_them_drain() {
-    let lab = Lab::new();
-    let a = lab.machine("a");
-    a.up();
+/// Starts a node and a hub with a disk of this size. The topics `bulk` and `other` each get an absent subscriber.
+fn start_on_disk(machine: &Machine, mebibytes: u32) -> AddOn<'_> {
+    machine.up();
     // The arguments are `hopmesh --state-dir DIRECTORY …`.
     const MOUNT: &str =
         r#"mkdir -p "$2/hub" && mount -t tmpfs -o size=8m,mode=700 none "$2/hub" && exec "$0" "$@""#;
-    let hub = AddOn::start(&a, &["unshare", "--mount", "sh", "-c", MOUNT], &["hub", "run"]);
-    let session = "mosquitto_sub -c -i logger -q 1 -t bulk -F %l";
-    shell(&a, &format!("{session} -E"));
-    for _ in 0..2 {
-        let dropped = || a.json(&["hub", "status"])["topics"]["dropped_disk_limit"].as_u64().unwrap_or(0);
-        let before = dropped();
-        shell(&a, "head -c 17000 /dev/zero | mosquitto_pub -t bulk -q 1 -s --repeat 600");
-        let kept = 600 - (dropped() - before);
-        assert!((20..500).contains(&kept), "{kept}");
-        assert_eq!(shell(&a, &format!("exec {session} -C {kept}")).lines().count() as u64, kept);
+    let hub = AddOn::start(machine, &["unshare", "--mount", "sh", "-c", MOUNT], &["hub", "run"]);
+    let resize = format!("mount -o remount,size={mebibytes}m {}/hub", machine.state_dir().display());
+    shell(machine, &format!("nsenter --mount --target {} {resize}", hub.process.pid()));
+    shell(machine, "for topic in bulk other; do mosquitto_sub -c -i $topic -q 1 -t $topic -E; done");
+    hub
+}
+
+fn statistic(machine: &Machine, name: &str) -> u64 {
+    machine.json(&["hub", "status"])["topics"][name].as_u64().unwrap_or(0)
+}
+
+/// Publishes messages of 17 kB, and returns how many of them the hub has kept.
+fn publish(machine: &Machine, topic: &str, count: u64) -> u64 {
+    let dropped = || statistic(machine, "dropped_disk_limit");
+    let before = dropped();
+    shell(machine, &format!("head -c 17000 /dev/zero | mosquitto_pub -t {topic} -q 1 -s --repeat {count}"));
+    count - (dropped() - before)
+}
+
+/// Receives this number of messages from `bulk`, until only `rest` bytes are queued. With `-C`, mosquitto would exit
+/// before its last acknowledgements have arrived.
+fn drain(machine: &Machine, count: u64, rest: u64) {
+    let subscriber =
+        machine.start(&["mosquitto_sub", "-c", "-i", "bulk", "-q", "1", "-t", "bulk", "-F", "%l"]);
+    wait_until("the queue is empty", DEADLINE, || {
+        let received = subscriber.stdout().lines().count() as u64;
+        (received == count && statistic(machine, "queued_bytes") == rest).then_some(())
+    });
+    drop(subscriber);
+    wait_until("the subscriber is gone", DEADLINE, || (statistic(machine, "clients") == 0).then_some(()));
+}
+
+#[test]
+fn a_small_disk_limits_the_queues_and_lets_them_drain() {
+    // Only the second of these stores is compacted: the first is too small, and the third keeps a long queue.
+    for (size, other) in [(6, 0), (10, 0), (12, 80)] {
+        let lab = Lab::new();
+        let a = lab.machine("a");
+        let hub = start_on_disk(&a, size);
+        if other > 0 {
+            assert_eq!(publish(&a, "other", other), other);
+        }
+        let rest = statistic(&a, "queued_bytes");
+        for round in 0..3 {
+            let kept = publish(&a, "bulk", 400);
+            assert!((20..400).contains(&kept), "{size} MiB, round {round}: {kept}");
+            drain(&a, kept, rest);
+        }
+        assert!(hub.process.stderr().contains("free disk space"));
     }
-    assert!(hub.process.stderr().contains("free disk space"));
 }

@@ -33,6 +33,8 @@ pub(crate) struct Context {
     pub ready: BTreeSet<Receiver>,
     /// The size of all queues.
     pub queued: usize,
+    /// Their size when the last commit started.
+    pub queued_at_commit: usize,
     /// The size of the queues of each owner's sessions.
     pub owner_queued: BTreeMap<String, usize>,
     /// The size of all queues for which the disk has room, once that is known.

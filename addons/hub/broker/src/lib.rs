@@ -287,8 +287,12 @@ impl Engine for Broker {
         self.context.clock.set_wall(unix.as_micros() as Time, self.context.now);
     }
 
+    fn handle_commit_start(&mut self) {
+        self.context.queued_at_commit = self.context.queued;
+    }
+
     fn set_disk_room(&mut self, bytes: usize) {
-        self.context.disk_room = Some(self.context.queued.saturating_add(bytes));
+        self.context.disk_room = Some(self.context.queued_at_commit.saturating_add(bytes));
     }
 
     fn poll_output(&mut self, _: Instant) -> Output {

@@ -150,7 +150,9 @@ impl Session {
     fn push(&mut self, mut delivery: Delivery, context: &mut Context) {
         delivery.serial = context.next_serial();
         self.backlog.add(delivery.size(), context);
-        self.store_delivery(&delivery, context);
+        if self.stores(&delivery) {
+            context.store(Key::Delivery(self.id, delivery.serial), &delivery);
+        }
         self.queue.push_back(delivery);
         if let Some((connection, _)) = self.connection {
             self.backlog.push_back(connection, SESSION_DRAIN_TIMEOUT, context);
@@ -180,7 +182,7 @@ impl Session {
                 delivery.is_received = true;
                 self.queue.push_front(delivery);
             } else if result.is_ok() && delivery.qos > 0 {
-                self.store_packet_id(&delivery, context);
+                self.store_progress(&delivery, context);
                 self.in_flight.insert(delivery.packet_id, delivery);
             } else {
                 self.forget(&delivery, context);
@@ -250,7 +252,7 @@ impl Session {
         match (kind, delivery.qos, delivery.is_received) {
             (Acknowledgement::Pubrec, 2, _) => {
                 delivery.is_received = true;
-                self.store_delivery(&self.in_flight[&packet_id], context);
+                self.store_progress(&self.in_flight[&packet_id], context);
                 dialect.acknowledge(context.buffer(connection), FixedHeader::Pubrel, packet_id, SUCCESS);
                 Ok(None)
             }
@@ -303,18 +305,14 @@ impl Session {
             || (delivery.job.is_some() && delivery.message.qos > 0)
     }
 
-    fn store_delivery(&self, delivery: &Delivery, context: &mut Context) {
+    fn store_progress(&self, delivery: &Delivery, context: &mut Context) {
         if self.stores(delivery) {
-            context.store(Key::Delivery(self.id, delivery.serial), delivery);
-        }
-    }
-
-    /// A client recognises a repeated QoS 2 message only by its packet ID. With QoS 1, a new ID does no harm.
-    fn store_packet_id(&self, delivery: &Delivery, context: &mut Context) {
-        if delivery.qos == 2 {
-            self.store_delivery(delivery, context);
-        } else if self.stores(delivery) {
-            context.store_later(Key::Delivery(self.id, delivery.serial), delivery);
+            // A client recognises a repeated QoS 2 message only by its packet ID. With QoS 1, a new ID does no harm.
+            context.needs_sync |= delivery.qos == 2;
+            context.store_later(
+                Key::Progress(self.id, delivery.serial),
+                (delivery.packet_id, delivery.is_received),
+            );
         }
     }
 
@@ -323,6 +321,7 @@ impl Session {
         self.backlog.remove(delivery.size(), context);
         if self.stores(delivery) {
             context.delete_later(Key::Delivery(self.id, delivery.serial));
+            context.delete_later(Key::Progress(self.id, delivery.serial));
         }
     }
 }

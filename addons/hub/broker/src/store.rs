@@ -47,6 +47,10 @@ pub(crate) enum Key<'a> {
     /// The [`Readings`] of the clocks.
     #[n(11)]
     Clock,
+    /// The current `packet_id` and `is_received` of a delivery. Storing the whole message again would make a queue
+    /// need more disk space while it drains.
+    #[n(12)]
+    Progress(#[n(0)] SessionId, #[n(1)] u64),
 }
 
 /// Reads the value that all stored times depend on.
@@ -106,6 +110,11 @@ impl Broker {
                 let session = self.sessions.entry(id).or_insert_with(ended);
                 session.backlog.add(delivery.size(), &mut self.context);
                 session.queue.push_back(delivery);
+            }
+            Key::Progress(id, serial) => {
+                let queue = &mut self.sessions.get_mut(&id)?.queue;
+                let index = queue.binary_search_by_key(&serial, |delivery| delivery.serial).ok()?;
+                (queue[index].packet_id, queue[index].is_received) = decode(value).ok()?;
             }
             Key::Unreleased(id, packet_id) => self.sessions.get_mut(&id)?.unreleased.extend([packet_id]),
             Key::Peer(id) => {

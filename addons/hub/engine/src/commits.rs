@@ -65,12 +65,6 @@ impl Commits {
         self.input >= UNCOMMITTED_INPUT_MAX
     }
 
-    /// The size of the values that wait for the next commit, in bytes.
-    #[must_use]
-    pub fn uncommitted(&self) -> usize {
-        self.changes.values().flatten().map(Bytes::len).sum()
-    }
-
     /// The time at which the next commit should start.
     #[must_use]
     pub fn due(&self, now: Instant) -> Option<Instant> {

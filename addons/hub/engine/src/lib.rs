@@ -45,7 +45,10 @@ pub trait Engine {
     /// Reports the wall clock, which jumps after a suspend or a correction.
     fn set_wall_clock(&mut self, _unix: Duration, _now: Instant) {}
 
-    /// Reports how many more bytes of messages fit on the disk. This causes no output.
+    /// A commit of all changes so far has started. This causes no output.
+    fn handle_commit_start(&mut self) {}
+
+    /// Reports how many bytes of messages fit on the disk beside those of the last commit. This causes no output.
     fn set_disk_room(&mut self, _bytes: usize) {}
 
     /// The next action.

@@ -1,7 +1,7 @@
 //! Delivery across failures, and the limits of queues.
 
 use hub_broker::Settings;
-use hub_engine::Grants;
+use hub_engine::{Engine, Grants};
 
 use super::client::{Client, NOTHING, SECOND, counter, mesh, mesh_with, numbers, packet, reported, text};
 
@@ -122,6 +122,44 @@ fn stored_messages_may_fill_most_of_the_disk_limit_and_the_rest_are_reported() {
         mesh.heal();
         let subscriber = Client::connect(mesh, hub, "uid:0", "s");
         assert_eq!((0..9).map(|_| subscriber.collect(mesh).len()).sum::<usize>(), 300 - lost);
+    }
+}
+
+#[test]
+fn a_queue_that_drains_during_a_commit_keeps_its_room_on_a_full_disk() {
+    let mesh = &mut mesh(1, 0);
+    let subscriber = Client::connect(mesh, 0, "uid:0", "s").subscribe(mesh, "t");
+    mesh.close(subscriber.0);
+    let publisher = Client::clean(mesh, 0);
+    (0..10).for_each(|_| publisher.publish(mesh, "t", "old", 1));
+
+    mesh.with(0, |broker, _| broker.handle_commit_start());
+    let subscriber = Client::connect(mesh, 0, "uid:0", "s");
+    assert_eq!(subscriber.collect(mesh).len(), 10);
+    mesh.close(subscriber.0);
+    mesh.with(0, |broker, _| broker.set_disk_room(0));
+
+    publisher.publish(mesh, "t", "new", 1);
+    assert_eq!(counter(mesh, 0, "dropped_disk_limit"), 0);
+}
+
+#[test]
+fn sending_a_stored_message_does_not_write_it_again() {
+    for qos in [1, 2] {
+        let mesh = &mut mesh(1, 0);
+        let subscriber = Client::connect(mesh, 0, "uid:0", "s").subscribe(mesh, "t");
+        mesh.close(subscriber.0);
+        Client::clean(mesh, 0).publish(mesh, "t", &"x".repeat(10_000), qos);
+        let before = mesh.disk(0).clone();
+
+        let subscriber = Client::connect(mesh, 0, "uid:0", "s");
+        mesh.run(2 * SECOND);
+        let changed = mesh.disk(0).iter().filter(|(key, value)| before.get(*key) != Some(value));
+        assert!(changed.map(|(_, value)| value.len()).sum::<usize>() < 1000);
+
+        assert_eq!(subscriber.collect(mesh).len(), 1);
+        mesh.run(2 * SECOND);
+        assert!(mesh.disk(0).keys().all(|key| before.contains_key(key)), "the packet ID must be deleted");
     }
 }
 
