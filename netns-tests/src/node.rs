@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::{Done, Internet, Lab, Machine, Process, hopmesh};
+use crate::{Done, Internet, Lab, Machine, Process, Underlay, hopmesh};
 
 /// Timeout of the tests for any answer of the program. It is not a guarantee of the program.
 pub const DEADLINE: Duration = Duration::from_secs(30);
@@ -73,8 +73,14 @@ impl Lab {
     /// Creates the machines a and b in one network, and waits until they can ping each other over IPv4 and IPv6.
     #[must_use]
     pub fn pair(&self) -> (Machine, Up, Machine, Up) {
-        let a = self.machine("a");
-        let b = self.machine("b");
+        self.pair_on(Underlay::Dual)
+    }
+
+    /// Like [`Lab::pair`]. With only one address family below the mesh, a measured path MTU does not change.
+    #[must_use]
+    pub fn pair_on(&self, underlay: Underlay) -> (Machine, Up, Machine, Up) {
+        let a = self.machine_on("a", underlay);
+        let b = self.machine_on("b", underlay);
         let up = a.up();
         let joined = b.join(&a.invite(&[]));
         a.must_ping(joined.v4.into());

@@ -52,7 +52,9 @@ fn another_program_adds_a_command() {
 fn an_existing_interface_with_our_name_is_not_changed() {
     let lab = Lab::new();
     let a = lab.machine("a");
-    a.ip("link add hm-home type bridge\naddr add 203.0.113.5/24 dev hm-home\nlink set hm-home up");
+    // A link-local address would change from tentative to valid during the test.
+    a.ip("link add hm-home type bridge\nlink set hm-home addrgenmode none");
+    a.ip("addr add 203.0.113.5/24 dev hm-home\nlink set hm-home up");
     let before = a.run(&["ip", "addr", "show", "dev", "hm-home"]).ok();
     a.refused(&["up"], &["hm-home", "use|exists|already"]);
     assert_eq!(a.run(&["ip", "addr", "show", "dev", "hm-home"]).ok(), before);

@@ -76,9 +76,8 @@ fn all_members_can_communicate_without_the_founder() {
     let again = three.up();
     assert_eq!(again.id, before.id);
     all_pairs_ping(&nodes);
-    let status = nodes[0].0.status();
-    wait_until("the killed founder counts as offline", Duration::from_secs(60), || {
-        (peer(&nodes[0].0.status(), "one")["state"] != "connected").then_some(())
+    let status = wait_until("the killed founder counts as offline", Duration::from_secs(60), || {
+        Some(nodes[0].0.status()).filter(|status| peer(status, "one")["state"] != "connected")
     });
     assert_eq!(
         status["problems"],

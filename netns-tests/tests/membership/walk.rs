@@ -4,7 +4,8 @@ use std::net::{IpAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use netns_tests::{
-    DEADLINE, Lab, Machine, Up, captured_udp, cpu_seconds, hashed_transfer, iperf_tcp, peer, ping, wait_until,
+    DEADLINE, Lab, Machine, Underlay, Up, captured_udp, cpu_seconds, hashed_transfer, iperf_tcp, peer, ping,
+    wait_until,
 };
 use serde_json::Value;
 
@@ -200,7 +201,7 @@ fn several_workers_share_the_flows_without_loss() {
 #[test]
 fn packets_of_every_size_pass() {
     let lab = Lab::new();
-    let (a, _founder, b, joiner) = lab.pair();
+    let (a, _founder, b, joiner) = lab.pair_on(Underlay::V4);
     let mtu = usize::try_from(b.status()["interface"]["mtu"].as_u64().unwrap()).unwrap();
     for (target, overhead) in [(IpAddr::from(joiner.v4), 28), (IpAddr::from(joiner.v6), 48)] {
         let inbox = b.enter(|| UdpSocket::bind((target, 0)).unwrap());

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::time::Instant;
 
-use netns_tests::{AddOn, DEADLINE, Lab, Machine, Nsm, python, wait_until};
+use netns_tests::{AddOn, DEADLINE, Lab, Machine, Nsm, Underlay, python, wait_until};
 
 /// Runs a scenario with the managers in two state directories, and a container for each.
 fn run(scenario: &str, sides: [(&Path, &Machine); 2]) {
@@ -19,7 +19,7 @@ fn run(scenario: &str, sides: [(&Path, &Machine); 2]) {
 }
 
 fn on_two_machines(scenario: &str) {
-    let (a, _, b, _) = Lab::new().pair();
+    let (a, _, b, _) = Lab::new().pair_on(Underlay::V4);
     let _managers = [&a, &b].map(Nsm::start);
     run(scenario, [(&a.state_dir(), &a.container("c")), (&b.state_dir(), &b.container("s"))]);
 }
