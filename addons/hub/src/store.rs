@@ -35,8 +35,6 @@ struct Writer {
     path: PathBuf,
     /// The size of all keys and values, in bytes.
     content: u64,
-    /// The content for which the file has pages, in bytes: the most that it has held since its last compaction.
-    capacity: u64,
     /// The bytes that the file took after its last compaction. Another one would gain nothing.
     compacted: u64,
 }
@@ -52,8 +50,7 @@ impl Store {
 
         let (commits, queue) = mpsc::channel();
         let content = entries.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
-        let capacity = allocated(&path).map_err(|error| explain(&path, &error))? / STORE_OVERHEAD as u64;
-        let mut writer = Writer { database, path: path.clone(), content, capacity, compacted: 0 };
+        let mut writer = Writer { database, path: path.clone(), content, compacted: 0 };
         let store = Self { path, commits };
         let write = move || {
             for (changes, done) in queue {
@@ -123,7 +120,6 @@ impl Writer {
         }
         drop(table);
         transaction.commit()?;
-        self.capacity = self.capacity.max(self.content);
         // Compact before measuring, or the disk would still seem full after a queue has drained.
         if let Err(error) = self.compact() {
             tracing::warn!("{}", explain(&self.path, &error));
@@ -133,11 +129,11 @@ impl Writer {
 
     /// Gives the space of a drained queue back to the file system.
     fn compact(&mut self) -> Result<(), redb::Error> {
-        let before = allocated(&self.path)?;
+        let allocated = || std::fs::metadata(&self.path).map(|file| file.blocks() * BLOCK);
+        let before = allocated()?;
         if before > DISK_RESERVE + COMPACTION_RATIO * self.content && before != self.compacted {
             self.database.compact(CompactionMode::Balanced)?;
-            self.compacted = allocated(&self.path)?;
-            self.capacity = self.content;
+            self.compacted = allocated()?;
         }
         Ok(())
     }
@@ -145,16 +141,9 @@ impl Writer {
     /// Queues stop growing before the disk is full, because the deletions that drain them need space too.
     fn room(&self) -> usize {
         let Ok(disk) = rustix::fs::statvfs(&self.path) else { return usize::MAX };
-        // New messages reuse the pages of deleted ones. Those may be too fragmented, so risk only half of the reserve.
-        let reusable = ((self.capacity - self.content) * STORE_OVERHEAD as u64).min(DISK_RESERVE / 2);
-        let free = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(DISK_RESERVE - reusable);
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(DISK_RESERVE);
         usize::try_from(free).unwrap_or(usize::MAX) / STORE_OVERHEAD
     }
-}
-
-/// The bytes that a file takes on disk.
-fn allocated(path: &Path) -> Result<u64, redb::Error> {
-    Ok(std::fs::metadata(path)?.blocks() * BLOCK)
 }
 
 fn explain(path: &Path, error: &redb::Error) -> anyhow::Error {
@@ -204,7 +193,7 @@ mod tests {
     async fn the_file_shrinks_when_its_content_is_deleted() {
         let directory = tempfile::tempdir().unwrap();
         let (store, _) = Store::open(directory.path(), "topics").unwrap();
-        let allocated = || allocated(&store.path).unwrap();
+        let allocated = || fs::metadata(&store.path).unwrap().blocks() * BLOCK;
         let keys = || (0..200).map(|number| Bytes::from(number.to_string()));
         store.commit(keys().map(|key| (key, Some(vec![1; 100_000].into()))).collect()).await.unwrap();
         store.commit([("last".into(), Some(vec![1; 100_000].into()))].into()).await.unwrap();

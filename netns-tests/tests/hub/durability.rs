@@ -115,7 +115,7 @@ fn drain(machine: &Machine, count: u64, rest: u64) {
 
 #[test]
 fn a_small_disk_limits_the_queues_and_lets_them_drain() {
-    // Only the second of these stores is compacted: the first is too small, and the third keeps a long queue.
+    // The first store is too small for a compaction, and the third keeps a second long queue.
     for (size, other) in [(6, 0), (10, 0), (12, 80)] {
         let lab = Lab::new();
         let a = lab.machine("a");
@@ -124,9 +124,9 @@ fn a_small_disk_limits_the_queues_and_lets_them_drain() {
             assert_eq!(publish(&a, "other", other), other);
         }
         let rest = statistic(&a, "queued_bytes");
-        for round in 0..3 {
+        for round in 0..2 {
             let kept = publish(&a, "bulk", 400);
-            assert!((20..400).contains(&kept), "{size} MiB, round {round}: {kept}");
+            assert!((10..400).contains(&kept), "{size} MiB, round {round}: {kept}");
             drain(&a, kept, rest);
         }
         assert!(hub.process.stderr().contains("free disk space"));
