@@ -43,7 +43,7 @@ impl BugReport {
         let configuration = ConfigFile::of(context).read();
         let settings = configuration.as_ref().map(|read| read.settings.clone()).map_err(Clone::clone);
         let mut inputs = doctor::inputs(context, settings)?;
-        let findings = doctor::examine(context, &mut inputs)?;
+        let findings = doctor::examine(context, &mut inputs);
         let sections = sections(&inputs, findings, &configuration);
         let redactor = redactor(&inputs, &sections);
         let text = report(sections, &redactor);

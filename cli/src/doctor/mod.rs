@@ -43,7 +43,7 @@ pub(crate) struct Doctor {}
 impl Doctor {
     pub(crate) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let settings = ConfigFile::of(context).read().map(|configuration| configuration.settings);
-        let findings = examine(context, &mut inputs(context, settings)?)?;
+        let findings = examine(context, &mut inputs(context, settings)?);
         context.print(&findings_json(&findings), lines(findings.clone(), context.screen))?;
         if count(&findings, "failed") > 0 { Err(Failure::AlreadyReported) } else { Ok(()) }
     }
@@ -150,17 +150,18 @@ fn reach(context: &Context<'_>) -> Result<Reached, Failure> {
 
 /// Runs all checks. They compare the machine with the daemon's earlier answers. If one fails, and the daemon has changed
 /// its MTU, name or addresses meanwhile, they run once more with its new answers.
-pub(crate) fn examine(context: &Context<'_>, inputs: &mut Inputs) -> Result<Vec<Finding>, Failure> {
-    let findings = run_checks(inputs);
+pub(crate) fn examine(context: &Context<'_>, current: &mut Inputs) -> Vec<Finding> {
+    let findings = run_checks(current);
     if count(&findings, "failed") > 0
-        && let Reached::Up(old) = &mut inputs.reached
-        && let Reached::Up(new) = reach(context)?
+        && let Reached::Up(old) = &current.reached
+        && let Ok(fresh) = inputs(context, current.settings.clone())
+        && let Reached::Up(new) = &fresh.reached
         && (old.status.interface != new.status.interface || old.status.node != new.status.node)
     {
-        *old = new;
-        return Ok(run_checks(inputs));
+        *current = fresh;
+        return run_checks(current);
     }
-    Ok(findings)
+    findings
 }
 
 /// Runs each check after those that it depends on. This takes a few seconds at most, because every wait has a

@@ -128,8 +128,9 @@ fn an_mtu_that_the_daemon_changes_during_the_checks_is_no_fault() {
         (mtu() != before).then_some(())
     });
     doctor.signal(Signal::CONT);
-    let said = doctor.done(DEADLINE).stdout.parse().expect("the output must be JSON");
-    assert!(faults(&said).iter().all(|(check, _)| check != "MTU"), "{said:#}");
+    let said: Value = doctor.done(DEADLINE).stdout.parse().expect("the output must be JSON");
+    let checks = said["checks"].as_array().expect("`doctor --json` has `checks`");
+    assert!(checks.iter().any(|check| check["check"] == "MTU" && check["outcome"] == "ok"), "{said:#}");
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn all_members_can_communicate_without_the_founder() {
     let again = three.up();
     assert_eq!(again.id, before.id);
     all_pairs_ping(&nodes);
-    let status = wait_until("the killed founder counts as offline", Duration::from_secs(60), || {
+    let status = wait_until("the killed founder is no longer connected", Duration::from_secs(60), || {
         Some(nodes[0].0.status()).filter(|status| peer(status, "one")["state"] != "connected")
     });
     assert_eq!(
