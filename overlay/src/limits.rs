@@ -345,7 +345,7 @@ pub const POLICY_HANDOVER: Duration = Duration::from_secs(30);
 pub const REGO_PAIRS_MAX: usize = 4096;
 /// Maximum number of pairs in one evaluation, so that the first answers apply soon.
 pub const REGO_BATCH_MAX: usize = 256;
-/// Minimum time between two builds of the zone.
+/// Usual pause between two builds of the zone.
 pub const ZONE_PAUSE: Duration = Duration::from_millis(50);
 /// Additional time for each instance in the zone. Building it takes up to 3 µs per instance, a tenth of this.
 pub const ZONE_PAUSE_PER_SERVICE: Duration = Duration::from_micros(30);

@@ -194,6 +194,8 @@ pub struct Node {
     random: Random,
     drops: Arc<Drops>,
     outputs: VecDeque<Output>,
+    /// Names and records. They are returned after the tables, because a program may connect to a new address at once.
+    outputs_for_programs: VecDeque<Output>,
     files: StateFiles,
     tables: TableState,
     transport: Transport,
@@ -241,6 +243,7 @@ impl Node {
             random,
             drops: Arc::default(),
             outputs: VecDeque::new(),
+            outputs_for_programs: VecDeque::new(),
             files: StateFiles::default(),
             tables: TableState::default(),
             transport: Transport::default(),
@@ -305,6 +308,7 @@ impl Node {
                 self.files.write_by(file, now);
             }
         }
+        self.outputs_for_programs.clear();
         self.naming.resend_routes();
     }
 
@@ -380,14 +384,14 @@ impl Node {
 
     /// Returns the next action. Call it after each input, or batch of inputs, until it returns [`Output::Wait`].
     pub fn poll_output(&mut self, now: Instant) -> Output {
-        if self.outputs.is_empty() {
+        if self.outputs.is_empty() && self.outputs_for_programs.is_empty() {
             self.run_timers(now);
         }
         loop {
             if self.outputs.is_empty() && self.tables_are_old() {
                 self.publish_tables();
             }
-            if let Some(output) = self.outputs.pop_front() {
+            if let Some(output) = self.outputs.pop_front().or_else(|| self.outputs_for_programs.pop_front()) {
                 return output;
             }
             let (deadline, reason) = self.next_deadline(now);

@@ -103,7 +103,7 @@ pub enum Output {
     Guests(HostedGuests),
     /// The host's routes for subnets have changed.
     Routes(super::HostRoutes),
-    /// The zone has changed.
+    /// The zone has changed. An earlier [`Output::Publish`] has the routes and filters for its names.
     Zone(Arc<Zone>),
     /// The application records that we hold, after a possible change.
     AppRecords(Arc<AppRecords>),

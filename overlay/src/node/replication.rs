@@ -87,9 +87,11 @@ impl Node {
             DirectoryOutput::Found { name, is_answered } => {
                 let zone = is_answered
                     .then(|| self.with_naming(|naming, context| naming.zone_of(&name, context), now));
-                self.outputs.push_back(Output::Found { name, zone });
+                self.outputs_for_programs.push_back(Output::Found { name, zone });
             }
-            DirectoryOutput::AppRecords(records) => self.outputs.push_back(Output::AppRecords(records)),
+            DirectoryOutput::AppRecords(records) => {
+                self.outputs_for_programs.push_back(Output::AppRecords(records))
+            }
             DirectoryOutput::Dropped(reason) => self.drops.count(reason),
         }
     }

@@ -287,6 +287,10 @@ impl Naming {
             if is_current && context.registry.get(&key).is_some_and(is_unchanged) {
                 continue;
             }
+            if offered.renewal.is_none() {
+                // The filter admits only services that our zone lists, and a peer may connect as soon as it has the record.
+                self.zone.end_pause();
+            }
             offered.renewal = Some(now + renewal_pause(ttl_s, random));
             let publish = NamingOutput::Publish { content: Box::new(content), key, ttl_s, labels };
             self.outputs.push_back(publish);

@@ -17,7 +17,7 @@ pub(super) struct ZoneState {
     pub(super) current: Arc<Zone>,
     /// Whether the zone may be outdated.
     pub(super) is_old: bool,
-    /// When it was last built. The next build waits for a while after that.
+    /// When it was last built. The next build waits for a while after that, unless we publish a new instance.
     made: Option<Instant>,
     /// The round trips that the zone uses. Small changes do not update them.
     round_trips: BTreeMap<NodeId, Duration>,
@@ -33,6 +33,11 @@ impl ZoneState {
             round_trips: BTreeMap::new(),
             next_round_trips: now,
         }
+    }
+
+    /// Allows the next build at once.
+    pub(super) fn end_pause(&mut self) {
+        self.made = None;
     }
 
     /// Updates the round trips to peers. Keeps the last value while a session is idle, and removes it when a peer is

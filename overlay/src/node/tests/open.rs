@@ -64,23 +64,26 @@ fn instance(lab: &Lab, service: &str) -> Content {
     }
 }
 
+fn shared_service(text: &str) -> PublishedService {
+    PublishedService {
+        name: name(text),
+        version: None,
+        protocol: Protocol::Tcp,
+        port: 1,
+        labels: [].into(),
+        ttl_s: 60,
+        sharing: Sharing::Members,
+        health: HealthCheck::None,
+        target: None,
+        proxies_loopback: false,
+        has_https_guard: false,
+        sends_proxy_header: false,
+    }
+}
+
 fn list(lab: &mut Lab) {
     for at in [0, 1] {
-        let service = PublishedService {
-            name: name("chess"),
-            version: None,
-            protocol: Protocol::Tcp,
-            port: 1,
-            labels: [].into(),
-            ttl_s: 60,
-            sharing: Sharing::Members,
-            health: HealthCheck::None,
-            target: None,
-            proxies_loopback: false,
-            has_https_guard: false,
-            sends_proxy_header: false,
-        };
-        lab.command(at, |node, now| node.publish(service, now)).unwrap();
+        lab.command(at, |node, now| node.publish(shared_service("chess"), now)).unwrap();
         lab.run(3 * SECOND);
     }
 }
@@ -104,6 +107,18 @@ fn a_public_member_publishes_only_instances_and_only_while_it_is_listed() {
         assert!(!is_accepted(&mut lab, &content, ttl_s), "{content:?}");
     }
     assert!(is_accepted(&mut lab, &service, 60));
+}
+
+/// Otherwise its filter would reject a peer that connects at once.
+#[test]
+fn a_publisher_lists_a_new_instance_as_soon_as_it_signs_the_record() {
+    let (mut lab, _) = garden();
+    for service in ["chess", "go"] {
+        lab.command(0, |node, now| node.publish(shared_service(service), now)).unwrap();
+    }
+    let node = &lab.machines[0].node;
+    assert_eq!(node.directory.registry().of_kind(Kind::Service).count(), 2);
+    assert_eq!(node.zone().services.values().flat_map(|service| service.healthy()).count(), 2);
 }
 
 #[test]

@@ -189,7 +189,10 @@ impl Lab {
                 Output::Addresses(list) => machine.addresses.push(list),
                 Output::Routes(routes) => machine.host_routes = routes,
                 // The Node sends it on request.
-                Output::Zone(zone) => assert!(zone.serial == machine.node.zone().serial),
+                Output::Zone(zone) => {
+                    assert!(zone.serial == machine.node.zone().serial);
+                    assert!(!machine.node.tables_are_old(), "programs would see a name before its route");
+                }
                 Output::AppRecords(records) => assert_eq!(records, machine.node.app_records()),
                 Output::Found { name, zone } => machine.found.push((name, zone)),
                 Output::Event(event) => machine.events.push(event),
