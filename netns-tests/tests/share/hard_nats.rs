@@ -3,9 +3,7 @@
 //! One pair runs for each strategy and role. `HOPMESH_MATRIX=full` runs all of them.
 
 use netns_tests::NatKind::{self, Firewall, LinuxOpenInput, PortRestricted, SymBlock512, SymRandom, SymSeq};
-use netns_tests::{
-    DEADLINE, Echo, Internet, Ipv6, LinkConditions, Machine, Plan, Share, Visitor, wait_until,
-};
+use netns_tests::{DEADLINE, Echo, Internet, Ipv6, LinkConditions, Plan, Share, Visitor, wait_until};
 
 use super::paths::join;
 
@@ -26,28 +24,24 @@ const ALL: [Row; 6] = [
     (SymRandom, &[Firewall, PortRestricted, LinuxOpenInput]),
     (SymBlock512, &[Firewall, PortRestricted, LinuxOpenInput, SymBlock512]),
 ];
-/// Guessing fails in two of a hundred attempts. A new visitor tries again sooner than the old one would.
+/// Guessing fails in two of a hundred tries. Each one needs new routers: if a guess hits a port from which the visitor
+/// has sent, a Linux router with an open input chain maps the owner to another port until its mappings expire.
 const TRIES: usize = 3;
 
 fn plan(kind: NatKind) -> Plan {
     Plan::new(kind).wire(LinkConditions::delay_ms(10))
 }
 
-/// Returns the first visitor on this machine that gets a direct path.
-fn await_direct<'m>(first: Visitor<'m>, machine: &'m Machine, link: &str) -> Visitor<'m> {
-    let mut visitors = [first].into_iter().chain((1..TRIES).map(|_| Visitor::open(machine, link, &[])));
-    let is_direct = |visitor: &Visitor<'_>| {
-        let is_direct = visitor.process.wait_stdout(DEADLINE, |text| text.find("direct")).is_some();
-        eprintln!("{} is {}", machine.name(), if is_direct { "direct" } else { "still relayed" });
-        is_direct
-    };
-    visitors.find(is_direct).unwrap_or_else(|| panic!("{} must get a direct path", machine.name()))
-}
-
 #[test]
 fn visitors_behind_hard_nats_connect_directly_where_members_do() {
     let is_full = std::env::var("HOPMESH_MATRIX").is_ok_and(|wish| wish == "full");
-    let rows = if is_full { &ALL[..] } else { &SOME };
+    for row in still_relayed(if is_full { &ALL } else { &SOME }) {
+        assert!((1..TRIES).any(|_| still_relayed(&[row]).is_empty()), "{row:?} must get direct paths");
+    }
+}
+
+/// Runs the rows in a new lab, and checks the direct paths. For each visitor without one, returns its row up to that visitor.
+fn still_relayed(rows: &[Row]) -> Vec<Row> {
     let internet = Internet::new();
     let [anchor] = internet.anchors(["anchor"]);
     let gateway = Share::start(&anchor, &[], &[]);
@@ -65,24 +59,34 @@ fn visitors_behind_hard_nats_connect_directly_where_members_do() {
 
     // An owner negotiates with one visitor at a time, but different owners work in parallel.
     let mut visitors = vec![];
-    for turn in 0..friends.iter().map(Vec::len).max().unwrap() {
-        let pairs =
-            || friends.iter().zip(&links).filter_map(|(friends, link)| Some((&friends.get(turn)?.0, link)));
-        let launched: Vec<_> = pairs().map(|(friend, link)| Visitor::launch(friend, link, &[])).collect();
-        for ((friend, link), process) in pairs().zip(launched) {
-            visitors.push(await_direct(Visitor::adopt(friend, process), friend, link));
+    let mut relayed = vec![];
+    for turn in 0..friends.iter().map(Vec::len).max().unwrap_or(0) {
+        let pairs = || friends.iter().enumerate().filter_map(|(row, it)| Some((row, &it.get(turn)?.0)));
+        let launched: Vec<_> =
+            pairs().map(|(row, friend)| Visitor::launch(friend, &links[row], &[])).collect();
+        for ((row, friend), process) in pairs().zip(launched) {
+            let visitor = Visitor::adopt(friend, process);
+            if visitor.process.wait_stdout(DEADLINE, |text| text.find("direct")).is_some() {
+                visitors.push((row, visitor));
+            } else {
+                eprintln!("{} is still relayed", friend.name());
+                let (owner, kinds) = rows[row];
+                relayed.push((owner, &kinds[..=turn]));
+            }
         }
     }
-    let streams: Vec<_> = visitors.iter().map(Visitor::must_echo).collect();
+    let streams: Vec<_> = visitors.iter().map(|(_, visitor)| visitor.must_echo()).collect();
     drop(gateway);
     streams.iter().for_each(|stream| Echo::check(stream, &[7; 100_000]));
-    for ((_, agent), ((owner, _), friends)) in agents.iter().zip(owners.iter().zip(&friends)) {
+    for (row, ((_, agent), (owner, _))) in agents.iter().zip(&owners).enumerate() {
+        let expected = visitors.iter().filter(|(at, _)| *at == row).count();
         wait_until(&format!("the log of {} shows direct visitors", owner.name()), DEADLINE, || {
             let visits = agent.list()[0]["visits"].take();
             let direct = visits.as_array()?.iter().filter(|visit| visit["way"] == "direct");
-            (direct.count() >= friends.len()).then_some(())
+            (direct.count() >= expected).then_some(())
         });
     }
+    relayed
 }
 
 #[test]
@@ -112,7 +116,8 @@ fn a_visitor_negotiates_again_after_a_change_of_its_address() {
     let _gateway = Share::start(&anchor, &[], &[]);
     let (_echo, agent) = join(&owner, &anchor);
     let link = agent.create(&["web", "--port", "8000"]);
-    let visitor = await_direct(Visitor::open(&friend, &link, &[]), &friend, &link);
+    let visitor = Visitor::open(&friend, &link, &[]);
+    visitor.await_output("direct");
     let stream = visitor.must_echo();
     homes[1].renumber();
     Echo::check(&stream, b"still there");
