@@ -64,9 +64,10 @@ fn open_step_by_step(lab: &Lab, server: &Machine, shell: &dyn Fn(&str) -> String
 
     await_problem(&laptop, "cannot forward packets to 192.168.9.0/24, because its firewall");
     assert!(!connects(&laptop, &printer, printer_address, Duration::from_millis(300)));
-    assert!(!connects(&laptop, server, up.v4.into(), Duration::from_millis(300)));
+    // Check this before `connects` opens a listener on the server.
     assert!(!problems(server).concat().contains("connections from members"), "no server listens");
     let _server = server.enter(|| TcpListener::bind("0.0.0.0:2222")).expect("the port must be free");
+    assert!(!connects(&laptop, server, up.v4.into(), Duration::from_millis(300)));
     let members = await_problem(server, "connections from members");
     let forwarding = solve(server, "packets forwarded", shell);
     await_solution(&laptop, "cannot forward");

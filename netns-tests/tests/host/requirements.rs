@@ -95,6 +95,7 @@ fn an_unwritable_state_directory_is_reported() {
     a.refused(&["up"], &[&state, "director"]);
     fs::remove_file(a.state_dir()).unwrap();
     a.up();
+    a.stop();
     // No other user may read the keys.
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode(&a.state_dir()), 0o700);

@@ -43,7 +43,10 @@ fn two_machines_with_the_same_keys_are_reported_to_all() {
     let lab = Lab::new();
     let (a, _, b, joined) = lab.pair();
     let clone = lab.machine("clone");
+    b.stop();
     copy(&b.state_dir(), &clone.state_dir(), &b);
+    b.up();
+    a.await_ping(joined.v4.into(), DEADLINE);
     clone.up();
     a.must_ping(joined.v4.into());
     for machine in [&a, &b, &clone] {
