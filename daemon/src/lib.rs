@@ -6,7 +6,7 @@
 //!                                          signals    └─▶ vwires, telemetry, supervisor, rego
 //! ```
 //!
-//! [`run`] parses the arguments in `command`. A node starts in `launch` and stays in `main_loop`. `grpc` has one file for
+//! [`main`] parses the arguments in `command`. A node starts in `launch` and stays in `main_loop`. `grpc` has one file for
 //! each service of the API.
 
 mod command;
@@ -24,4 +24,12 @@ mod supervisor;
 mod telemetry;
 mod vwires;
 
-pub use command::run;
+use std::io::{stderr, stdout};
+use std::process::ExitCode;
+
+/// Runs `hopmeshd` with the arguments and the standard streams of this process.
+#[must_use]
+pub fn main() -> ExitCode {
+    let run = || command::run(std::env::args_os(), &mut stdout(), &mut stderr());
+    ExitCode::from(platform::service::host(run))
+}

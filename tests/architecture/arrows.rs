@@ -132,6 +132,19 @@ pub(crate) const CRATES: &[Crate] = &[
         ],
     ),
     above(
+        "hopmesh-programs",
+        "programs",
+        &[
+            "hopmesh",
+            "hopmesh-cli",
+            "hopmesh-config",
+            "hopmesh-daemon",
+            "hopmesh-overlay",
+            "hopmesh-sdk",
+            "hopmesh-wire",
+        ],
+    ),
+    above(
         "hopmesh-netns-tests",
         "netns-tests",
         &["hopmesh", "hopmesh-api", "hopmesh-hostile", "hopmesh-platform", "hopmesh-wire"],

@@ -116,7 +116,7 @@ pub(crate) fn output(command: &mut Command) -> Option<String> {
 }
 
 /// The crates of `hopmesh` and `hopmeshd`.
-pub(crate) const NODE_CRATES: &[&str] = &["hopmesh-cli", "hopmesh-daemon"];
+pub(crate) const NODE_CRATES: &[&str] = &["hopmesh-programs"];
 
 /// Builds `hopmesh` and `hopmeshd` with a cargo profile, and returns the path of `hopmesh`.
 ///

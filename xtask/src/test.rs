@@ -164,10 +164,9 @@ fn prepare<'a>(selection: &Selection<'a>, root: Option<Privilege>) -> Result<Opt
     }
     thread::scope(|scope| {
         let installation = scope.spawn(install);
+        nextest::build()?;
         if selection.has(Group::Netns) {
-            portable::build_around(nextest::build)?;
-        } else {
-            nextest::build()?;
+            portable::build()?;
         }
         installation.join().expect("the installation does not panic")
     })?;

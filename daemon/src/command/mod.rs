@@ -61,7 +61,11 @@ enum Command {
 
 /// Runs the command in `arguments`, which start with the program's name, and returns the exit status. `up` and `join`
 /// return when the node stops.
-pub fn run(arguments: impl IntoIterator<Item = OsString>, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
+pub(crate) fn run(
+    arguments: impl IntoIterator<Item = OsString>,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) -> u8 {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let asked_json = arguments.iter().any(|argument| argument == "--json");
     let result = match Arguments::try_parse_from(arguments) {

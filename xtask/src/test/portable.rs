@@ -3,28 +3,28 @@
 use std::fs;
 use std::process::Command;
 
-use crate::process::{Failure, run_step, target_directory, unusable, workspace};
+use crate::process::{Failure, run, run_step, target_directory, unusable, workspace};
 
 /// A cargo command for that daemon. Only our crates between it and `platform` are compiled again: with the whole
-/// workspace and any one test selected, all other crates have the same features as in the build of the tests.
+/// workspace selected, all other crates have the same features as in the build of the tests.
 pub(super) fn command(action: &str) -> Command {
-    workspace(action, ["--features=hopmesh-daemon/portable", "--bin=hopmeshd", "--test=files"])
+    workspace(action, ["--features=hopmesh-daemon/portable", "--example=portable"])
 }
 
-/// Puts both programs into `target/debug/portable`. `build_tests` builds `hopmesh`, and the normal `hopmeshd` again.
+/// Builds that daemon, and links it and the ordinary `hopmesh` into `target/debug/portable`.
 ///
 /// # Errors
-/// If a build fails, or a program cannot be copied.
-pub(super) fn build_around(build_tests: fn() -> Result<(), Failure>) -> Result<(), Failure> {
-    let built = target_directory()?.join("debug");
-    let folder = built.join("portable");
-    fs::create_dir_all(&folder).map_err(|error| unusable(&folder, &error))?;
-    let keep =
-        |name| fs::copy(built.join(name), folder.join(name)).map_err(|error| unusable(&folder, &error));
+/// If the build fails, or a program cannot be linked.
+pub(super) fn build() -> Result<(), Failure> {
     let mut build = command("build");
     build.arg("--profile=test");
     run_step("build portable", build, |_| {})?;
-    keep("hopmeshd")?;
-    build_tests()?;
-    keep("hopmesh").map(drop)
+
+    let built = target_directory()?.join("debug");
+    let folder = built.join("portable");
+    fs::create_dir_all(&folder).map_err(|error| unusable(&folder, &error))?;
+    for (program, name) in [("hopmesh", "hopmesh"), ("examples/portable", "hopmeshd")] {
+        run(Command::new("ln").arg("--force").arg(built.join(program)).arg(folder.join(name)))?;
+    }
+    Ok(())
 }

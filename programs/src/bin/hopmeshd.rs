@@ -1,0 +1,5 @@
+//! The program `hopmeshd`. See `daemon`.
+
+fn main() -> std::process::ExitCode {
+    daemon::main()
+}
