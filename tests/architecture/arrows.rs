@@ -211,6 +211,11 @@ pub(crate) const CRATES: &[Crate] = &[
         ],
     ),
     above("hopmesh-hostile", "netns-tests/hostile", &["hopmesh-overlay", "hopmesh-wire"]),
+    above(
+        "hopmesh-root-tests",
+        "tests/root",
+        &["hopmesh", "hopmesh-overlay", "hopmesh-platform", "hopmesh-wire"],
+    ),
     above("hopmesh-architecture", "tests/architecture", &[]),
     above("xtask", "xtask", &[]),
 ];

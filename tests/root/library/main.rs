@@ -11,7 +11,7 @@ mod dns;
 mod file;
 mod killed;
 mod machine;
-#[path = "../../platform/tests/platform_root/namespace.rs"]
+#[path = "../platform/namespace.rs"]
 mod namespace;
 mod network_manager;
 mod resolvconf;
@@ -19,5 +19,5 @@ mod resolved;
 mod server;
 mod short_names;
 mod store;
-#[path = "../../src/dns/world.rs"]
+#[path = "../../../src/dns/world.rs"]
 mod world;
