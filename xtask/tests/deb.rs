@@ -1,4 +1,4 @@
-//! Checks the Debian package with Debian's own tools. If they are missing, the tests fail only in CI.
+//! Checks the Debian package with Debian's own tools.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -7,8 +7,8 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 /// The package of the node.
-fn package() -> Option<PathBuf> {
-    packages().first().cloned()
+fn package() -> PathBuf {
+    packages()[0].clone()
 }
 
 /// All packages, which are built once with the binaries in the same target directory.
@@ -20,11 +20,7 @@ fn packages() -> &'static [PathBuf] {
 fn build() -> Vec<PathBuf> {
     let xtask = Path::new(env!("CARGO_BIN_EXE_xtask"));
     let hopmesh = xtask.with_file_name("hopmesh");
-    let has_dpkg = Command::new("dpkg-deb").arg("--version").output().is_ok_and(|done| done.status.success());
-    if !has_dpkg || !hopmesh.is_file() || !hopmesh.with_file_name("hopmeshd").is_file() {
-        not_run("dpkg-deb is not installed, or hopmesh and hopmeshd were not built");
-        return vec![];
-    }
+    assert!(hopmesh.is_file(), "there is no {}: run `cargo xtask test`", hopmesh.display());
     // nextest runs each test in its own process. The first one builds the packages, and lists them after the run's ID.
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
     fs::create_dir_all(&folder).expect("the target directory is writable");
@@ -49,12 +45,6 @@ fn build() -> Vec<PathBuf> {
     printed.lines().map(PathBuf::from).collect()
 }
 
-/// Skips a test because a tool is missing. In CI, where all tools are installed, this is a failure.
-fn not_run(why: &str) {
-    assert!(std::env::var_os("CI").is_none(), "{why}");
-    eprintln!("NOT RUN: {why}");
-}
-
 fn dpkg_deb(arguments: &[&str], package: &Path) -> String {
     let done = Command::new("dpkg-deb").args(arguments).arg(package).output().expect("dpkg-deb is installed");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
@@ -72,6 +62,7 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "needs Debian's tools: `cargo xtask test` runs it"]
 fn each_program_has_a_manual_page_and_no_page_is_in_two_packages() {
     let mut pages = BTreeSet::new();
     for tree in packages().iter().map(|package| tree(package)) {
@@ -87,8 +78,9 @@ fn each_program_has_a_manual_page_and_no_page_is_in_two_packages() {
 }
 
 #[test]
+#[ignore = "needs Debian's tools: `cargo xtask test` runs it"]
 fn the_package_contains_all_required_files() {
-    let Some(package) = package() else { return };
+    let package = package();
     let contents = dpkg_deb(&["--contents"], &package);
     for (mode, path) in [
         ("-rwxr-xr-x", "./usr/bin/hopmesh"),
@@ -144,8 +136,9 @@ fn the_package_contains_all_required_files() {
 }
 
 #[test]
+#[ignore = "needs Debian's tools: `cargo xtask test` runs it"]
 fn the_copyright_file_has_the_licences_of_the_console() {
-    let Some(package) = package() else { return };
+    let package = package();
     let copyright =
         fs::read_to_string(tree(&package).join("usr/share/doc/hopmesh/copyright")).expect("the file exists");
     let licences = include_str!("../../cli/src/web/vendor/LICENSES.txt");
@@ -157,6 +150,7 @@ fn the_copyright_file_has_the_licences_of_the_console() {
 }
 
 #[test]
+#[ignore = "needs Debian's tools: `cargo xtask test` runs it"]
 fn the_scripts_start_nothing() {
     let scripts = |tree: PathBuf| ["postinst", "prerm", "postrm"].map(|name| tree.join("DEBIAN").join(name));
     for script in packages().iter().map(|package| tree(package)).flat_map(scripts) {
@@ -173,19 +167,16 @@ fn the_scripts_start_nothing() {
     }
 }
 
-/// Runs a program and returns whether it succeeded, and its output. Returns `None` and prints a message if it is not
-/// installed.
-fn run_if_installed(program: &str, arguments: &[&str], path: &Path) -> Option<(bool, String)> {
-    let Ok(done) = Command::new(program).args(arguments).arg(path).env("LC_ALL", "C.UTF-8").output() else {
-        not_run(&format!("there is no {program}"));
-        return None;
-    };
-    let printed =
-        format!("{}{}", String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
-    Some((done.status.success(), printed))
+/// Runs a program, and returns whether it succeeded, and its output.
+fn run(program: &str, arguments: &[&str], path: &Path) -> (bool, String) {
+    let done = Command::new(program).args(arguments).arg(path).env("LC_ALL", "C.UTF-8").output();
+    let done = done.unwrap_or_else(|error| panic!("cannot run {program}: {error}"));
+    let printed = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+    (done.status.success(), printed)
 }
 
 #[test]
+#[ignore = "needs Debian's tools: `cargo xtask test` runs it"]
 fn the_units_have_a_low_exposure_score() {
     // The threshold in tenths. `systemd-analyze` fails above it.
     let words = ["security", "--offline=true", "--no-pager", "--threshold=20"];
@@ -203,15 +194,15 @@ fn the_units_have_a_low_exposure_score() {
             && !need_root.iter().any(|unit| file.ends_with(unit))
     };
     for unit in files.filter(is_confined) {
-        if let Some((succeeded, printed)) = run_if_installed("systemd-analyze", &words, &unit) {
-            assert!(succeeded, "{printed}");
-        }
+        let (succeeded, printed) = run("systemd-analyze", &words, &unit);
+        assert!(succeeded, "{printed}");
     }
 }
 
 #[test]
+#[ignore = "needs Debian's tools: `cargo xtask test` runs it"]
 fn each_shell_takes_its_completions() {
-    let Some(package) = package() else { return };
+    let package = package();
     let share = package.with_file_name("hopmesh").join("usr/share");
     for (shell, arguments, file, expected) in [
         (
@@ -236,21 +227,20 @@ fn each_shell_takes_its_completions() {
             "join\t",
         ),
     ] {
-        let Some((succeeded, printed)) = run_if_installed(shell, &arguments, &share.join(file)) else {
-            continue;
-        };
+        let (succeeded, printed) = run(shell, &arguments, &share.join(file));
         assert!(succeeded && printed.contains(expected), "{shell}: {printed}");
         assert!(!printed.to_lowercase().contains("error"), "{shell}: {printed}");
     }
 }
 
 #[test]
+#[ignore = "needs Debian's tools: `cargo xtask test` runs it"]
 fn every_manual_page_renders_without_a_warning() {
     let sections = packages().iter().flat_map(|package| entries(&tree(package).join("usr/share/man")));
     let pages = sections.flat_map(|section| entries(&section));
     let arguments = ["--warnings=w", "--local-file", "--troff-device=utf8", "--ditroff"];
     for page in pages {
-        let Some((succeeded, printed)) = run_if_installed("man", &arguments, &page) else { return };
+        let (succeeded, printed) = run("man", &arguments, &page);
         let warned = printed.lines().find(|line| line.contains("warning") || line.contains("error"));
         assert!(succeeded && warned.is_none(), "{}: {warned:?}", page.display());
         assert!(
@@ -265,14 +255,11 @@ mod long {
     use super::*;
 
     #[test]
+    #[ignore = "slow: `cargo xtask test long` runs it"]
     fn lintian_finds_no_error() {
         for package in packages() {
             // CI runs as root, which lintian rejects by default.
-            let Some((_, printed)) =
-                run_if_installed("lintian", &["--allow-root", "--no-tag-display-limit"], package)
-            else {
-                return;
-            };
+            let (_, printed) = run("lintian", &["--allow-root", "--no-tag-display-limit"], package);
             // The crate unsafe-libyaml-norway translates libyaml to Rust, so it cannot use Debian's library.
             let expected = "E: hopmesh-work: embedded-library libyaml [usr/bin/hopmesh-work]";
             assert!(printed.lines().all(|line| !line.starts_with("E:") || line == expected), "{printed}");

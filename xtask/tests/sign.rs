@@ -19,6 +19,7 @@ const VERIFY: &str =
     "cd release; gpgv --keyring ../trusted.gpg SHA256SUMS.asc SHA256SUMS; sha256sum --check SHA256SUMS";
 
 #[test]
+#[ignore = "needs apt and GnuPG: `cargo xtask test` runs it"]
 fn apt_and_gpgv_accept_a_signed_release() {
     let folder = Folder::new("accepted");
     folder.run(SIGN);
@@ -30,6 +31,7 @@ fn apt_and_gpgv_accept_a_signed_release() {
 }
 
 #[test]
+#[ignore = "needs apt and GnuPG: `cargo xtask test` runs it"]
 fn a_changed_file_or_another_key_is_refused() {
     for (change, by_apt, by_hand) in [
         ("sed -i s/debian-binary/Debian-binary/ release/*.deb", "Hash Sum mismatch", "did NOT match"),
@@ -46,6 +48,7 @@ fn a_changed_file_or_another_key_is_refused() {
 }
 
 #[test]
+#[ignore = "needs apt and GnuPG: `cargo xtask test` runs it"]
 fn a_protected_key_needs_its_passphrase() {
     let folder = Folder::new("protected");
     folder.run(r#""$NEW_KEY" key 'two words'; echo two words >right; echo other >wrong"#);
@@ -56,6 +59,7 @@ fn a_protected_key_needs_its_passphrase() {
 }
 
 #[test]
+#[ignore = "needs apt and GnuPG: `cargo xtask test` runs it"]
 fn an_unusable_key_is_refused_before_the_build() {
     let folder = Folder::new("unusable");
     folder.run(SIGN);

@@ -82,6 +82,7 @@ fn slot() -> Slot {
 /// only four-byte transaction IDs, and libtorrent uses two bytes. So a libtorrent node can query only the other
 /// libtorrent node.
 #[tokio::test]
+#[ignore = "needs libtorrent: `cargo xtask test` runs it"]
 async fn libtorrent_finds_what_we_store_among_all_nodes() {
     // A value goes to the twenty closest nodes, which must include both libtorrent nodes.
     const OTHER_NODES: u32 = 18;
@@ -103,6 +104,7 @@ async fn libtorrent_finds_what_we_store_among_all_nodes() {
 }
 
 #[tokio::test]
+#[ignore = "needs libtorrent: `cargo xtask test` runs it"]
 async fn a_client_discovers_a_second_libtorrent_node_through_the_first() {
     let first = Libtorrent::start();
     let mut second = Libtorrent::start();
@@ -115,6 +117,7 @@ async fn a_client_discovers_a_second_libtorrent_node_through_the_first() {
 }
 
 #[tokio::test]
+#[ignore = "needs libtorrent: `cargo xtask test` runs it"]
 async fn libtorrent_keeps_what_we_store_and_announce() {
     let libtorrent = Libtorrent::start();
     let entry = [libtorrent.address.clone()];
@@ -142,6 +145,7 @@ async fn libtorrent_keeps_what_we_store_and_announce() {
 }
 
 #[tokio::test]
+#[ignore = "needs libtorrent: `cargo xtask test` runs it"]
 async fn libtorrent_reports_the_observed_address_of_a_socket() {
     let libtorrent = Libtorrent::start();
     let (ours, seen) = ping(&libtorrent.address);

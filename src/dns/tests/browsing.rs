@@ -4,6 +4,7 @@
 use super::Served;
 
 #[test]
+#[ignore = "needs dig: `cargo xtask test` runs it"]
 fn a_browser_finds_every_instance_from_the_domain_alone() {
     let served = Served::new();
     assert_eq!(served.found("b._dns-sd._udp.home.internal PTR"), ["home.internal."]);
@@ -34,6 +35,7 @@ fn a_browser_finds_every_instance_from_the_domain_alone() {
 }
 
 #[test]
+#[ignore = "needs dig: `cargo xtask test` runs it"]
 fn a_ptr_answer_includes_srv_txt_and_address_records() {
     let served = Served::new();
     let printed = served.dig("+noall +additional _http._tcp.home.internal PTR");

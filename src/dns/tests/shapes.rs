@@ -3,6 +3,7 @@
 use super::{Served, world};
 
 #[test]
+#[ignore = "needs dig: `cargo xtask test` runs it"]
 fn names_are_found_over_udp_and_tcp_with_and_without_edns() {
     let served = Served::new();
     for how in ["+notcp", "+tcp", "+noedns", "+tcp +noedns", "+bufsize=512", "+bufsize=4096"] {
@@ -20,6 +21,7 @@ fn names_are_found_over_udp_and_tcp_with_and_without_edns() {
 }
 
 #[test]
+#[ignore = "needs dig: `cargo xtask test` runs it"]
 fn negative_answers_have_a_ttl() {
     let served = Served::new();
     for (asked, status) in [
@@ -38,6 +40,7 @@ fn negative_answers_have_a_ttl() {
 }
 
 #[test]
+#[ignore = "needs dig: `cargo xtask test` runs it"]
 fn foreign_names_are_refused() {
     let served = Served::new();
     for asked in [
@@ -58,6 +61,7 @@ fn foreign_names_are_refused() {
 }
 
 #[test]
+#[ignore = "needs dig: `cargo xtask test` runs it"]
 fn unusual_opcodes_and_edns_options_are_handled() {
     let served = Served::new();
     assert!(served.dig("+opcode=NOTIFY laptop.home.internal A").contains("status: NOTIMP"));
@@ -72,6 +76,7 @@ fn unusual_opcodes_and_edns_options_are_handled() {
 }
 
 #[test]
+#[ignore = "needs dig: `cargo xtask test` runs it"]
 fn the_case_of_the_question_is_kept() {
     let served = Served::new();
     let printed = served.dig("+noall +question +answer LaPtOp.HoMe.InTeRnAl A");
@@ -79,6 +84,7 @@ fn the_case_of_the_question_is_kept() {
 }
 
 #[test]
+#[ignore = "needs dig: `cargo xtask test` runs it"]
 fn a_long_answer_is_truncated_over_udp_and_complete_over_tcp() {
     let served = Served::new();
     let mut zone = world::home();
@@ -97,6 +103,7 @@ fn a_long_answer_is_truncated_over_udp_and_complete_over_tcp() {
 }
 
 #[test]
+#[ignore = "needs dig: `cargo xtask test` runs it"]
 fn zone_changes_take_effect_at_once() {
     let served = Served::new();
     assert!(served.found("new.home.internal A").is_empty());

@@ -276,16 +276,21 @@ fn the_directory_may_be_a_link_to_one() {
 }
 
 #[test]
-fn root_takes_over_the_directory_of_a_service_user_unless_it_is_in_use() {
-    const NOBODY: u32 = 65_534;
+fn taking_over_our_own_directory_succeeds_while_it_is_in_use() {
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(IDENTITY, b"key").unwrap();
-    if effective_uid() != ROOT {
-        assert!(std::env::var_os("CI").is_none(), "CI must run this test as root");
-        StateDirectory::take_over(&path).expect("without root, `take_over` must do nothing");
-        return;
-    }
+    StateDirectory::take_over(&path).expect("`take_over` must do nothing");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` runs it"]
+fn root_takes_over_the_directory_of_a_service_user_unless_it_is_in_use() {
+    const NOBODY: u32 = 65_534;
+    assert_eq!(effective_uid(), ROOT, "this test needs root");
+    let (_parent, path) = temporary();
+    let directory = StateDirectory::open(&path).unwrap();
+    directory.write(IDENTITY, b"key").unwrap();
     let target = path.parent().unwrap().join("target");
     fs::write(&target, "").unwrap();
     symlink(&target, path.join("link")).unwrap();

@@ -140,6 +140,7 @@ mod long {
     use super::*;
 
     #[test]
+    #[ignore = "slow: `cargo xtask test long` runs it"]
     fn many_nodes_reconnect_within_half_a_minute() {
         let mut world = World::new(200);
         let nodes = nodes();

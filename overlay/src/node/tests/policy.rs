@@ -315,6 +315,7 @@ mod long {
     use super::*;
 
     #[test]
+    #[ignore = "slow: `cargo xtask test long` runs it"]
     fn a_full_history_drops_its_oldest_versions_without_reviving_rules() {
         let mut lab = Lab::with_two_admins();
         assert_eq!(publish(&mut lab, 0, &(only(&[]) + &noise(0, 4000))), Err(CommandError::PolicyTooLong));

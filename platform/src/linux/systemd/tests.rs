@@ -213,17 +213,15 @@ fn an_odd_path_is_quoted_in_the_unit() {
     assert!(text.contains("ExecStart=\"/opt/my 100%%/hopmeshd\" --network %i up"), "{text}");
 }
 
-/// Requires a rating of at most 2.0 from `systemd-analyze security`, if that is installed.
+/// Requires a rating of at most 2.0 from `systemd-analyze security`.
 #[test]
+#[ignore = "needs systemd: `cargo xtask test` runs it"]
 fn the_unit_is_hardened() {
     let machine = Machine::new();
     let installed = install(machine.root(), Path::new("/bin/true")).unwrap();
     let mut judge = Command::new("systemd-analyze");
     judge.args(["security", "--offline=true", "--no-pager", "--threshold=20"]).arg(&installed[0]);
-    let Ok(judged) = judge.output() else {
-        assert!(std::env::var_os("CI").is_none(), "systemd-analyze is not installed");
-        return;
-    };
+    let judged = judge.output().expect("systemd-analyze must be installed");
     let stderr = String::from_utf8_lossy(&judged.stdout);
     assert!(judged.status.success(), "{stderr}{}", String::from_utf8_lossy(&judged.stderr));
     assert!(stderr.contains("Overall exposure level"), "{stderr}");

@@ -30,6 +30,7 @@ fn machine() -> (TempDir, Launchd) {
 }
 
 #[test]
+#[ignore = "needs Python: `cargo xtask test` runs it"]
 fn python_reads_the_property_list() {
     let convert = "import json, plistlib, sys; print(json.dumps(plistlib.loads(sys.stdin.buffer.read())))";
     let mut python = Command::new("python3");
