@@ -37,24 +37,22 @@ const SYSUSERS: &str = "etc/sysusers.d/hopmesh.conf";
 const TMPFILES: &str = "etc/tmpfiles.d/hopmesh.conf";
 const POLKIT: &str = "etc/polkit-1/rules.d/50-hopmesh.rules";
 
-/// The files to install: the path below the root, and the content.
+/// The files to install: the path below the root, and the content. `platform/systemd` is a link to the repository's
+/// folder, because `cargo package` takes only files inside the crate.
 const FILES: [(&str, &str); 7] = [
-    ("etc/systemd/system/hopmesh@.service", include_str!("../../../../systemd/hopmesh@.service")),
+    ("etc/systemd/system/hopmesh@.service", include_str!("../../../systemd/hopmesh@.service")),
     (
         "etc/systemd/system/hopmesh-killswitch@.service",
-        include_str!("../../../../systemd/hopmesh-killswitch@.service"),
+        include_str!("../../../systemd/hopmesh-killswitch@.service"),
     ),
-    (
-        "etc/systemd/system/hopmesh-resolver.socket",
-        include_str!("../../../../systemd/hopmesh-resolver.socket"),
-    ),
+    ("etc/systemd/system/hopmesh-resolver.socket", include_str!("../../../systemd/hopmesh-resolver.socket")),
     (
         "etc/systemd/system/hopmesh-resolver@.service",
-        include_str!("../../../../systemd/hopmesh-resolver@.service"),
+        include_str!("../../../systemd/hopmesh-resolver@.service"),
     ),
-    (SYSUSERS, include_str!("../../../../systemd/sysusers.d/hopmesh.conf")),
-    (TMPFILES, include_str!("../../../../systemd/tmpfiles.d/hopmesh.conf")),
-    (POLKIT, include_str!("../../../../systemd/polkit/50-hopmesh.rules")),
+    (SYSUSERS, include_str!("../../../systemd/sysusers.d/hopmesh.conf")),
+    (TMPFILES, include_str!("../../../systemd/tmpfiles.d/hopmesh.conf")),
+    (POLKIT, include_str!("../../../systemd/polkit/50-hopmesh.rules")),
 ];
 
 /// Installs the service for the command at `binary` and the daemon beside it, or updates an earlier installation.
