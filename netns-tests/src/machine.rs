@@ -97,14 +97,14 @@ impl Machine {
         pair.iter().for_each(|machine| machine.plug.borrow().address(&machine.namespace, "eth0"));
     }
 
-    /// Adds a direct wire to another machine. Both get the interface `ethNUMBER`: this one with 10.250.NUMBER.1, and the
-    /// other with 10.250.NUMBER.2.
+    /// Adds a direct wire to another machine. Both get the interface `ethNUMBER`: this one with 10.200.NUMBER.1, and the
+    /// other with 10.200.NUMBER.2.
     #[must_use]
     pub fn link_to(&self, other: &Self, number: u8, conditions: &LinkConditions) -> Wire {
         let link = format!("eth{number}");
         let wire = Wire::new((&self.namespace, &link), (&other.namespace, &link), conditions.clone());
         for (machine, host) in [(self, 1), (other, 2)] {
-            machine.ip(&format!("addr add 10.250.{number}.{host}/24 dev {link}\nlink set {link} up"));
+            machine.ip(&format!("addr add 10.200.{number}.{host}/24 dev {link}\nlink set {link} up"));
         }
         wire
     }

@@ -216,7 +216,7 @@ pub(crate) const CRATES: &[Crate] = &[
         "tests/root",
         &["hopmesh", "hopmesh-overlay", "hopmesh-platform", "hopmesh-wire"],
     ),
-    above("hopmesh-architecture", "tests/architecture", &[]),
+    above("hopmesh-architecture", "tests/architecture", &["hopmesh-routing"]),
     above("xtask", "xtask", &[]),
 ];
 

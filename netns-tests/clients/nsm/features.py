@@ -204,7 +204,7 @@ async def context(a, b):
     a.run("ping -c1 -w30 fd09::1")
 
     async def add_route(context):
-        context.ip_context.src_routes.add(prefix="10.30.0.0/16")
+        context.ip_context.src_routes.add(prefix="10.32.0.0/16")
 
     async with a.stream(MONITOR, path_segments=[{"id": "db"}]) as events:
 
@@ -216,7 +216,7 @@ async def context(a, b):
         endpoint.events.put_nowait(ConnectionEvent(type=UPDATE, connections={"any": endpoint.latest}))
         assert (await next_event()).state == REFRESH_REQUESTED
         assert (await a.request(wire)).path.path_segments[1].id == (await next_event()).id == wire.path.path_segments[1].id
-        has(a.run("ip route"), "10.30.0.0/16")
+        has(a.run("ip route"), "10.32.0.0/16")
         a.run("ping -c1 -w30 10.9.0.1")
         assert (await next_event()).state == REFRESH_REQUESTED, "the endpoint's token is shorter than ours"
     for _ in range(2):

@@ -100,7 +100,7 @@ async function showThousandMachines() {
     ...entries.find(({ name }) => name === ["nas", "laptop", "print-server"][number % 3]),
     name: `server-${number}`,
     id: `id${number}`,
-    addresses: [`10.99.${number >> 8}.${number & 255}`, `fd00::${number}`],
+    addresses: [`10.100.${number >> 8}.${number & 255}`, `fd00::${number}`],
   });
   for (const [view, field] of Object.entries({ status: "peers", machines: "machines" })) {
     const json = await page.evaluate(async (view) => (await fetch(`/view/${view}`)).json(), view);

@@ -79,24 +79,24 @@ fn a_local_network_with_mesh_addresses_stays_reachable_and_members_in_it_connect
     let laptop = lab.machine("laptop");
     let phone = lab.machine("phone");
     let hotel = lab.machine("hotel");
-    founder.configure("[network]\nipv4_range = '10.77.0.0/16'\n");
+    founder.configure("[network]\nipv4_range = '10.66.0.0/16'\n");
     founder.up();
     let ups = [&laptop, &phone].map(|machine| machine.join(&founder.invite(&[])));
     laptop.must_ping(ups[1].v4.into());
-    hotel.ip("addr add 10.77.0.9/16 dev eth0\naddr add 198.51.100.1/32 dev lo");
+    hotel.ip("addr add 10.66.0.9/16 dev eth0\naddr add 198.51.100.1/32 dev lo");
     for (machine, host) in [(&laptop, 5), (&phone, 6)] {
         machine.ip(&format!(
-            "addr flush dev eth0 scope global\naddr add 10.77.200.{host}/16 dev eth0\nroute add default via 10.77.0.9 dev eth0"
+            "addr flush dev eth0 scope global\naddr add 10.66.200.{host}/16 dev eth0\nroute add default via 10.66.0.9 dev eth0"
         ));
     }
-    for address in [[10, 77, 0, 9], [198, 51, 100, 1]] {
+    for address in [[10, 66, 0, 9], [198, 51, 100, 1]] {
         laptop.await_ping(address.into(), DEADLINE);
     }
     let problems = wait_until("status explains the overlap", DEADLINE, || {
         let problems = laptop.status()["problems"].to_string();
         problems.contains("overlaps").then_some(problems)
     });
-    assert!(problems.contains("10.77.0.0/16"), "{problems}");
+    assert!(problems.contains("10.66.0.0/16"), "{problems}");
     laptop.await_ping(ups[1].v6.into(), DEADLINE);
     await_path(&laptop, "phone", DEADLINE, PathKind::is_direct);
 }

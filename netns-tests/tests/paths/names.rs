@@ -74,14 +74,14 @@ fn follow_a_moving_exit(nat: NatKind, settings: &str) {
 fn tayga(gateway: &Machine) -> Process {
     const SETUP: &str = r#"cd "$0"
         dpkg-deb --extract "$1"/tayga_*.deb .
-        printf 'tun-device nat64\nipv4-addr 10.64.0.1\nprefix 2001:db8:64::/48\ndynamic-pool 10.64.0.0/24\n' > tayga.conf
+        printf 'tun-device nat64\nipv4-addr 10.85.0.1\nprefix 2001:db8:64::/48\ndynamic-pool 10.85.0.0/24\n' > tayga.conf
         sysctl -w net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
         nft 'table ip nat { chain out { type nat hook postrouting priority 100; oifname eth0 masquerade; }; }'
         usr/sbin/tayga -c tayga.conf --mktun"#;
     let folder = gateway.folder().display().to_string();
     let packages = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian");
     let _ = gateway.run(&["sh", "-ec", SETUP, &folder, packages]).ok();
-    gateway.ip("link set nat64 up\nroute add 10.64.0.0/24 dev nat64\nroute add 2001:db8:64::/48 dev nat64");
+    gateway.ip("link set nat64 up\nroute add 10.85.0.0/24 dev nat64\nroute add 2001:db8:64::/48 dev nat64");
     gateway.start(&[&format!("{folder}/usr/sbin/tayga"), "-c", &format!("{folder}/tayga.conf"), "--nodetach"])
 }
 

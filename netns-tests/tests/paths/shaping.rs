@@ -93,15 +93,15 @@ fn the_hosts_of_a_subnet_get_repaired_packets_over_a_relay() {
         b.link_to(&router, 1, &LinkConditions::default()),
         router.link_to(&host, 2, &LinkConditions::default()),
     ];
-    host.ip("route add default via 10.250.2.1");
+    host.ip("route add default via 10.200.2.1");
     b.up();
     a.join(&b.invite(&[]));
     router.join(&b.invite(&[]));
-    router.json(&["route", "advertise", "10.250.2.0/24"]);
+    router.json(&["route", "advertise", "10.200.2.0/24"]);
     wait_until("b approves the route", DEADLINE, || {
-        (b.hopmesh(&["route", "approve", "router", "10.250.2.0/24"]).code == Some(0)).then_some(())
+        (b.hopmesh(&["route", "approve", "router", "10.200.2.0/24"]).code == Some(0)).then_some(())
     });
-    let address = [10, 250, 2, 2].into();
+    let address = [10, 200, 2, 2].into();
     a.await_ping(address, DEADLINE);
     await_shaping(a, "router", "state", "on");
     assert_eq!(peer(&a.status(), "router")["path"]["hops"][0], "b");

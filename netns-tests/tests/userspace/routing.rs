@@ -42,16 +42,16 @@ fn a_userspace_router_reaches_its_subnets_but_not_itself() {
     member.up();
     router.join_userspace(&member.invite(&[]));
     router.refused(&["route", "advertise", "192.168.9.0/24", "--no-snat"], &["--userspace"]);
-    router.json(&["route", "advertise", "192.168.9.0/24", "--as", "10.250.9.0/24"]);
+    router.json(&["route", "advertise", "192.168.9.0/24", "--as", "10.200.9.0/24"]);
     router.json(&["route", "advertise", "fd09:0:0:9::/64"]);
-    for prefix in ["10.250.9.0/24", "fd09:0:0:9::/64"] {
+    for prefix in ["10.200.9.0/24", "fd09:0:0:9::/64"] {
         member.json(&["route", "approve", "r", prefix]);
     }
     wait_until("both routes are active", DEADLINE, || {
         (member.json(&["route", "list"]).to_string().matches("\"active\"").count() == 2).then_some(())
     });
 
-    let translated = |ip: Ipv4Addr| IpAddr::from([10, 250, 9, ip.octets()[3]]);
+    let translated = |ip: Ipv4Addr| IpAddr::from([10, 200, 9, ip.octets()[3]]);
     let printer6 = printer.underlay6().unwrap().into();
     assert_forwards(&member, translated(printer.underlay4().unwrap()), &printer, inside4.into());
     assert_forwards(&member, printer6, &printer, inside6.into());
@@ -59,7 +59,7 @@ fn a_userspace_router_reaches_its_subnets_but_not_itself() {
 
     let _private = router.enter(|| TcpListener::bind("[::]:5432")).unwrap();
     router.ip("addr add 192.168.9.200/24 dev eth1");
-    for own in [translated(inside4), [10, 250, 9, 200].into(), inside6.into()] {
+    for own in [translated(inside4), [10, 200, 9, 200].into(), inside6.into()] {
         assert_eq!(connect(&member, (own, 5432)).err(), Some(ErrorKind::ConnectionRefused), "{own}");
     }
 }

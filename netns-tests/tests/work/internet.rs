@@ -53,7 +53,7 @@ address add 2a01:2::1/64 dev lan nodad noprefixroute
 route add 2a01:2::/32 via 2a01:1::2
 route add 44.2.0.0/24 dev lan
 route add 44.3.0.0/24 via 44.3.0.2 dev lan onlink
-route add 10.99.0.1 via 44.1.0.2
+route add 10.100.0.1 via 44.1.0.2
 route add 100.100.100.200 via 44.1.0.2
 route add 169.254.169.254 via 44.1.0.2
 route add fd00:ec2::254 via 2a01:1::2
@@ -70,7 +70,7 @@ const NEAR: [&str; 12] = [
     "2a01:2::2",
     "44.2.0.2",
     "44.3.0.2",
-    "10.99.0.1",
+    "10.100.0.1",
     "100.100.100.200",
     "169.254.169.254",
     "fd00:ec2::254",

@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(40);
 const FLOODS: [u32; 2] = [10_000, 50_000];
 /// The port of boringtun-cli, and the addresses in its tunnel.
 const PORT: u16 = 51_820;
-const INSIDE: [&str; 2] = ["10.99.0.1", "10.99.0.2"];
+const INSIDE: [&str; 2] = ["10.100.0.1", "10.100.0.2"];
 /// The MTU of Hopmesh guests.
 const MTU: u16 = 1280;
 const COLUMNS: [&str; 5] = [
@@ -108,7 +108,7 @@ fn theirs(machines: &[Machine; 3]) -> Line<'_> {
     host.ip(&format!("addr add {}/24 dev {device}\nlink set {device} mtu {MTU} up", INSIDE[0]));
     let configuration = format!(
         "[Interface]\nPrivateKey = {other}\nAddress = {}/32\nMTU = {MTU}\n\n[Peer]\nPublicKey = {}\nEndpoint = {}:{PORT}\n\
-        AllowedIPs = 10.99.0.0/24\nPersistentKeepalive = 25\n",
+        AllowedIPs = 10.100.0.0/24\nPersistentKeepalive = 25\n",
         INSIDE[1],
         public(&own),
         host.underlay4().expect("a lab has IPv4"),

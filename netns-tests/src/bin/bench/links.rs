@@ -143,9 +143,9 @@ fn run(scenario: &Scenario, peer: &Peer, seconds: u32) -> Figures {
     let rate_of = |iperf: Iperf| Stream::read(&iperf.end()).expect("iperf3 reports a rate").gbit_s * 1e3;
     let competitor = (scenario.extra == Extra::Competitor).then(|| {
         // On the bare link, both streams would need the same address and port.
-        b.ip("addr add 10.250.255.1/32 dev eth0");
-        a.ip("route add 10.250.255.1/32 dev eth0");
-        stream([10, 250, 255, 1].into())
+        b.ip("addr add 10.200.255.1/32 dev eth0");
+        a.ip("route add 10.200.255.1/32 dev eth0");
+        stream([10, 200, 255, 1].into())
     });
     let pings = a.ping_on(address, PING_INTERVAL_MS);
     let rate = if scenario.extra == Extra::Failure { fail(a) } else { rate_of(stream(address)) };

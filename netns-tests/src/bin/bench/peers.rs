@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(crate) const CLEAN: [&str; 7] =
     ["env", "-u", "RUST_BACKTRACE", "-u", "RUST_LIB_BACKTRACE", "-u", "RUST_LOG"];
 /// Addresses for tunnels that do not assign their own.
-const INSIDE: [&str; 2] = ["10.99.0.1", "10.99.0.2"];
+const INSIDE: [&str; 2] = ["10.100.0.1", "10.100.0.2"];
 
 /// A tunnel program to measure.
 #[derive(Debug)]
