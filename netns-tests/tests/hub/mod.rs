@@ -4,5 +4,6 @@ mod channels;
 mod durability;
 mod home;
 mod mosquitto;
+mod package;
 mod service;
 mod topics;
