@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::debian::{debian, desktop};
+use crate::debian::{debian, desktop, workloads};
 use crate::{Done, Machine, Process, wait_until};
 
 /// Timeout for a boot, on a machine that is also compiling.
@@ -57,15 +57,23 @@ impl Booted {
     /// If it does not boot.
     #[must_use]
     pub fn start(machine: &Machine) -> Self {
-        let booted = Self::launch(machine, &[&debian()], false);
-        booted.await_boot();
-        booted
+        Self::boot(machine, &[&debian()])
     }
 
     /// Like [`Self::start`], with SSH, WireGuard, and the user `ada`, who may use sudo and log in on all such machines.
     #[must_use]
     pub fn desktop(machine: &Machine) -> Self {
-        let booted = Self::launch(machine, &[&desktop(), &debian()], false);
+        Self::boot(machine, &[&desktop(), &debian()])
+    }
+
+    /// Like [`Self::start`], with Python, etcd, Patroni, PostgreSQL, podman and BusyBox.
+    #[must_use]
+    pub fn for_workloads(machine: &Machine) -> Self {
+        Self::boot(machine, &[&workloads(), &debian()])
+    }
+
+    fn boot(machine: &Machine, layers: &[&Path]) -> Self {
+        let booted = Self::launch(machine, layers, false);
         booted.await_boot();
         booted
     }

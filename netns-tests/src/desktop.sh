@@ -6,11 +6,9 @@ printf '#!/bin/sh\nexit 101\n' > /usr/sbin/policy-rc.d
 chmod +x /usr/sbin/policy-rc.d
 apt-get update
 apt-get install --yes --no-install-recommends --option Dpkg::Options::=--force-unsafe-io \
-    ca-certificates iputils-ping libnss3-tools openssh-server sudo wireguard-go wireguard-tools
+    iputils-ping libnss3-tools openssh-server sudo wireguard-go wireguard-tools
 apt-get clean
 rm /usr/sbin/policy-rc.d
-# Without sources, apt starts much faster.
-: > /etc/apt/sources.list
 useradd --create-home --shell /bin/bash ada
 echo 'ada ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/ada
 echo 'StrictHostKeyChecking accept-new' > /etc/ssh/ssh_config.d/lab.conf

@@ -14,7 +14,8 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::binary::programs;
-use crate::debian::{debian, once, run};
+use crate::cache::{once, run};
+use crate::debian::{debian, workloads};
 use crate::{Done, Machine, Process, Up, wait_for};
 
 /// Timeout for a boot or a command.
@@ -37,9 +38,10 @@ END
 (cd guest && find . | busybox cpio -o -H newc >../initrd)
 truncate -s 32M disk
 mkfs.ext4 -q -b 4096 disk"#;
-/// Replaces the disk with the Debian tree `$0` and the package `$1`. A unit takes over the shell.
+/// Replaces the disk with the layers `$0` of a Debian tree and the package `$1`. A unit takes over the shell.
 const DEBIAN: &str = r#"mkdir -p root upper work
-mount -t overlay -o "lowerdir=$0,upperdir=upper,workdir=work" root root || cp --archive "$0/." root
+mount -t overlay -o "lowerdir=$0,upperdir=upper,workdir=work" root root ||
+    echo "$0" | tr : '\n' | tac | xargs -I{} cp --archive {}/. root
 dpkg-deb --fsys-tarfile "$1" | tar --extract --keep-directory-symlink --directory root
 cp --archive guest/lib/modules root/usr/lib
 { echo 'busybox modprobe overlay'; sed -n '/^exec <>/,$p' guest/init | grep -v ^mount; } >root/shell
@@ -115,8 +117,9 @@ impl Emulated {
     #[must_use]
     pub fn debian(machine: Machine, package: &str) -> Self {
         let computer = Self::with(&PC, machine, &[]);
+        let layers = std::env::join_paths([workloads(), debian()]).expect("the paths have no colon");
         let mut install = Command::new("unshare");
-        install.args(["--mount", "sh", "-ec", DEBIAN]).arg(debian()).arg(crate::package::build(package));
+        install.args(["--mount", "sh", "-ec", DEBIAN]).arg(layers).arg(crate::package::build(package));
         run(install.current_dir(computer.machine.folder())).expect("cannot write Debian to the disk");
         computer
     }

@@ -13,6 +13,7 @@
 mod add_on;
 mod binary;
 mod booted;
+mod cache;
 mod capture;
 mod debian;
 mod emulated;
@@ -89,7 +90,7 @@ pub use path::{PathKind, await_path, path_kind};
 pub use ping::{Ping, ping, resumed_after_s, stop_ping};
 pub use podman::Podman;
 pub use process::{Done, Process};
-pub use python::python;
+pub use python::Python;
 pub use refusal::refused;
 pub use resolver::RESOLVER;
 pub use router::{Ipv6, Plan, Router};

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::debian::{once, run};
+use crate::cache::{once, run};
 use crate::{Booted, DEADLINE, Machine, Process, hopmesh, wait_until};
 
 /// The names of all packages.

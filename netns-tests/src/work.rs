@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::debian::{debian, run};
+use crate::cache::run;
+use crate::debian::{debian, workloads};
 use crate::{Booted, Machine, package, wait_until};
 
 /// Time until an agent answers, on a busy machine.
@@ -62,7 +63,7 @@ impl Work {
         packages: &[&str],
         has_controllers: bool,
     ) -> [Booted; N] {
-        let debian = debian();
+        let [workloads, debian] = [workloads(), debian()];
         let folder: &Path = machines[0].folder();
         let layer = folder.with_extension("layer");
         std::fs::create_dir_all(&layer).expect("the lab's folder is ours");
@@ -71,7 +72,8 @@ impl Work {
             run(Command::new("dpkg-deb").arg("--extract").arg(file).arg(&layer))
                 .expect("the package is valid");
         }
-        let booted = machines.map(|machine| Booted::launch(machine, &[&layer, &debian], has_controllers));
+        let booted =
+            machines.map(|machine| Booted::launch(machine, &[&layer, &workloads, &debian], has_controllers));
         for machine in &booted {
             machine.await_boot();
             machine.shell(SETUP);

@@ -6,8 +6,9 @@ printf '#!/bin/sh\nexit 101\n' > /usr/sbin/policy-rc.d
 chmod +x /usr/sbin/policy-rc.d
 mkdir -p /etc/postgresql-common/createcluster.d
 echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.d/none.conf
+apt-get update
 apt-get install --yes --no-install-recommends --option Dpkg::Options::=--force-unsafe-io \
-    busybox-static crun docker-registry etcd-client etcd-server libnss-systemd patroni podman postgresql python3 \
+    busybox-static crun docker-registry etcd-client etcd-server patroni podman postgresql python3 \
     python3-etcd redis-server
 apt-get clean
 rm /usr/sbin/policy-rc.d

@@ -130,7 +130,7 @@ fn start_script(name: &str, machines: &[&Machine]) -> Process {
         (it.name().to_owned(), json!({ "namespace": it.namespace(), "stateDir": it.state_dir() }))
     };
     let lab = json!({
-        "npm": npm().expect("the packages must install"),
+        "npm": npm("console").expect("the packages must install"),
         "hopmesh": hopmesh(),
         "folder": machines[0].folder(),
         "machines": Map::from_iter(machines.iter().map(describe)),

@@ -203,7 +203,7 @@ fn page(machine: &Machine, script: &str, options: &Value) -> Process {
 
 /// Returns the path of a script that includes its packages. Node.js also starts much faster from one file.
 fn bundle(machine: &Machine, script: &str) -> String {
-    let modules = npm().unwrap().join("node_modules");
+    let modules = npm("hub").unwrap().join("node_modules");
     let [source, bundle] = ["source", "bundle"]
         .map(|kind| format!("{}/{kind}-{}.mjs", machine.folder().display(), script.len()));
     fs::write(&source, script).unwrap();

@@ -21,7 +21,7 @@ fn allow(admin: &Machine, other: &Machine, rules: &[(&str, &[&str])]) {
 
 #[test]
 fn mosquitto_and_mqtt_js_reach_another_machine() {
-    let modules = npm().unwrap().join("node_modules");
+    let modules = npm("hub").unwrap().join("node_modules");
     let lab = Lab::new();
     let (a, _, b, up) = lab.pair();
     let _hubs = Hub::linked([&a, &b]);

@@ -5,11 +5,11 @@
 use std::path::Path;
 use std::time::Instant;
 
-use netns_tests::{AddOn, DEADLINE, Lab, Machine, Nsm, Underlay, python, wait_until};
+use netns_tests::{AddOn, DEADLINE, Lab, Machine, Nsm, Python, Underlay, wait_until};
 
 /// Runs a scenario with the managers in two state directories, and a container for each.
 fn run(scenario: &str, sides: [(&Path, &Machine); 2]) {
-    let python = python().expect("Python is installed");
+    let python = Python::Nsm.interpreter().expect("Python is installed");
     let script = format!("{}/clients/nsm/features.py", env!("CARGO_MANIFEST_DIR"));
     let mut words = vec![python.to_str().expect("UTF-8"), "-B", &script, scenario];
     words.extend(

@@ -6,7 +6,7 @@
 
 use std::time::Instant;
 
-use netns_tests::{DEADLINE, Internet, Machine, NatKind, Nsm, Process, python, wait_until};
+use netns_tests::{DEADLINE, Internet, Machine, NatKind, Nsm, Process, Python, wait_until};
 use rustix::process::Signal;
 
 /// The endpoint has only these two addresses, so a connection that it has not released blocks the next one.
@@ -60,7 +60,7 @@ impl<'m> Side<'m> {
     }
 
     fn start(&self, script: &str, variables: &[&str]) -> Process {
-        let python = python().unwrap();
+        let python = Python::Nsm.interpreter().unwrap();
         let script = format!("{}/clients/nsm/{script}.py", env!("CARGO_MANIFEST_DIR"));
         let spiffe = format!("SPIFFE_ENDPOINT_SOCKET=unix://{}", self.nsm.spiffe_socket.display());
         let manager = format!("NSM_CONNECT_TO=unix://{}", self.nsm.socket.display());

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Guest, Lab, Machine, Process, hashed_transfer, iperf_server, python, wait_until,
+    DEADLINE, Guest, Lab, Machine, Process, Python, hashed_transfer, iperf_server, wait_until,
 };
 use serde_json::Value;
 
@@ -339,8 +339,8 @@ fn a_program_follows_the_grants_of_a_machine() {
     let lab = Lab::new();
     let [a, b] = ["a", "b"].map(|name| lab.machine(name));
     a.up();
-    let [python, socket] =
-        [python().unwrap(), a.state_dir().join("control.sock")].map(|it| it.display().to_string());
+    let [python, socket] = [Python::Api.interpreter().unwrap(), a.state_dir().join("control.sock")]
+        .map(|it| it.display().to_string());
     let protos = concat!(env!("CARGO_MANIFEST_DIR"), "/../api/proto");
     let watch = |machine| a.start(&[&python, "-c", include_str!("grants.py"), protos, &socket, machine]);
     let shows = |watcher: &Process, line: &str| {

@@ -12,13 +12,13 @@ printf 'admin:*:0:0::/:/bin/sh\nsshd:*:1:1::/:/bin/false\nnobody:*:65534:65534::
 mount --bind passwd /etc/passwd && mount -t tmpfs run /run && mkdir -m 755 /run/sshd
 "$0/tree/usr/sbin/sshd" -D -f /dev/null -h "$0/host" -o StrictModes=no -o "AuthorizedKeysFile=$0/key.pub" &"#;
 /// Continues with a web page, a git repository and PostgreSQL.
-const SERVERS: &str = r#"dpkg-deb --extract "$(ls "$1"/postgresql-15_*.deb | tail -n 1)" tree
+const SERVERS: &str = r#"dpkg-deb --extract "$(ls "$1"/postgresql-[0-9]*_*.deb | tail -n 1)" tree
 echo hello >page
 git init -q repository && cp page repository && git -C repository add page
 git -C repository -c user.name=a -c user.email=a@example.org commit -qm page
 install -d -o 65534 client db
 python3 -m http.server 80 &
-postgres="setpriv --reuid 65534 --regid 65534 --clear-groups $0/tree/usr/lib/postgresql/15/bin"
+postgres="setpriv --reuid 65534 --regid 65534 --clear-groups $(echo "$0"/tree/usr/lib/postgresql/*/bin)"
 $postgres/initdb --no-sync --no-locale db
 echo 'host all all all trust' >db/pg_hba.conf
 $postgres/postgres -D db -h '*' -k '' -c jit=off -c dynamic_shared_memory_type=mmap"#;
@@ -79,7 +79,7 @@ fn curl_ssh_git_and_psql_work_without_root() {
 
     let forward = b.launch(&[], &["forward", "15432", "db:5432"], None);
     forward.wait_stdout(DEADLINE, |text| text.contains("127.0.0.1:15432").then_some(())).unwrap();
-    let query = "/usr/lib/postgresql/15/bin/psql -At -h 127.0.0.1 -p 15432 -U nobody postgres -c 'select inet_client_addr()'";
+    let query = "psql -At -h 127.0.0.1 -p 15432 -U nobody postgres -c 'select inet_client_addr()'";
     assert_eq!(shell(query).trim(), joined.v4.to_string());
 }
 

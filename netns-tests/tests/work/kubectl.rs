@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use netns_tests::{Booted, Done, Lab, Machine, Work, python};
+use netns_tests::{Booted, Done, Lab, Machine, Python, Work};
 
 /// Precedes each command. `await PATTERN COMMAND` repeats a command until its output matches.
 const PRELUDE: &str = r#"exec 2>&1; cd; await() {
@@ -80,7 +80,7 @@ fn prepare_desk(machine: &Machine, booted: &Booted) -> Vec<String> {
         ("KUBECONFIG", home.join("kubeconfig")),
         ("TMUX_TMPDIR", home),
         ("FILES", folder()),
-        ("PYTHON", python().unwrap()),
+        ("PYTHON", Python::Kubernetes.interpreter().unwrap()),
     ];
     paths.iter().map(|(name, path)| format!("{name}={}", path.display())).collect()
 }

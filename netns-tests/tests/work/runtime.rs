@@ -78,7 +78,7 @@ fn container_images_run_as_confined_pods() {
 fn an_upgrade_keeps_the_pods_and_a_purge_keeps_only_volumes() {
     let lab = Lab::new();
     let net = lab.machine("ada");
-    let ada = &Booted::start(&net);
+    let ada = &Booted::for_workloads(&net);
     for package in ["hopmesh", "hopmesh-work"] {
         ada.put(&build(package), &format!("root/{package}.deb"));
     }
