@@ -6,7 +6,10 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use crate::{DEADLINE, Machine, Process, wait_until};
+use crate::{DEADLINE, Machine, Process, captured_udp, wait_until};
+
+/// The first bytes of WireGuard's initiation.
+const INITIATION: [u8; 4] = [1, 0, 0, 0];
 
 /// Makes interface names unique, because all namespaces share the folder of wireguard-go's control sockets.
 static NUMBER: AtomicU32 = AtomicU32::new(1);
@@ -61,6 +64,21 @@ impl<'a> Guest<'a> {
         let addresses = list("Address").iter().filter_map(ip).collect();
         let dns = list("DNS").iter().filter_map(ip).collect();
         Self { machine, interface, addresses, dns, _process: process }
+    }
+
+    /// Like [`Guest::up`], and waits until `member` answers a ping. Also returns the tunnel's initiation. Its MAC stays
+    /// valid in a replay: only a cookie would prove that the sender does not own its source address.
+    ///
+    /// # Panics
+    /// Also if no ping is answered.
+    #[must_use]
+    pub fn up_with_initiation(machine: &'a Machine, configuration: &str, member: IpAddr) -> (Self, Vec<u8>) {
+        let capture = machine.capture("udp");
+        let guest = Self::up(machine, configuration);
+        machine.await_ping(member, DEADLINE);
+        let sent = captured_udp(&capture.stop());
+        let initiation = sent.into_iter().find(|datagram| datagram.starts_with(&INITIATION));
+        (guest, initiation.expect("the capture must contain an initiation"))
     }
 
     /// The machine that the tunnel runs on.

@@ -152,6 +152,11 @@ pub fn resumed_after_s(from: &Machine, to: IpAddr, happens: impl FnOnce()) -> f6
     ping.answered_after_s(back_s).expect("a ping must have been answered")
 }
 
+/// Checks that pings are answered before and after `happens`, like [`resumed_after_s`].
+pub fn must_resume(from: &Machine, to: IpAddr, happens: impl FnOnce()) {
+    let _seconds = resumed_after_s(from, to, happens);
+}
+
 /// Parses the output of a running `ping`.
 fn replies(text: &str) -> Ping {
     // The last line may be incomplete.

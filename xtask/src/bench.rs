@@ -15,7 +15,11 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
     let privilege = Privilege::find("measuring in network namespaces")?;
     packages::install_for_tests(privilege)?;
     let (program, arguments) = match arguments.first().map_or("-", String::as_str) {
-        program @ ("paths" | "names") => (program, &arguments[1..]),
+        "paths" => {
+            build_programs(&["hopmesh-share"], "release")?;
+            ("paths", &arguments[1..])
+        }
+        "names" => ("names", &arguments[1..]),
         "tunnels" => ("bench", &arguments[1..]),
         "topics" => {
             build_programs(&["hopmesh-hub"], "release")?;

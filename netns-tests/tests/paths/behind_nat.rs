@@ -1,20 +1,15 @@
 //! Nodes behind routers that share addresses, lose their state, reboot and move. `matrix` tests which pairs of NATs can
-//! connect at all.
+//! connect at all, and the simulator's `scenarios::recovery` how soon traffic continues.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use netns_tests::{
     Internet, LinkConditions, Machine, NatKind, PathKind, Plan, Process, Router, Up, await_path, ping,
-    stop_ping,
 };
 
 /// An unobstructed path must be found within this time.
 const FOUND: Duration = Duration::from_secs(20);
-/// Traffic must continue within this time after a router has lost its state or changed its address, in seconds.
-const RESUMED_S: f64 = 1.0;
-/// If the peer's NAT rejects the new address, another path must take over within this time, in seconds.
-const REPLACED_S: f64 = 2.0;
 /// The keepalive interval for mappings that live for five seconds, in seconds.
 const SHORTEST_S: f64 = 4.0;
 /// Timeout for measuring that interval: it is reduced from 25 s, and each idle period takes its time.
@@ -105,35 +100,19 @@ fn two_homes_with_the_same_range_connect_behind_one_carrier() {
 }
 
 /// Checks that traffic from a home to `far` continues after an event on the home's router.
-fn survives(
-    internet: &Internet,
-    anchor: &Machine,
-    far: (&Machine, Ipv4Addr),
-    resumed_s: f64,
-    happens: impl Fn(&Router),
-) {
+fn survives(internet: &Internet, anchor: &Machine, far: (&Machine, Ipv4Addr), happens: impl Fn(&Router)) {
     let router = home(internet, NatKind::PortRestricted);
     let a = router.machine("a");
     let up = a.join(&anchor.invite(&[]));
     let running = pings(&a, far.1);
-    let mut away = Duration::ZERO;
     for _ in 0..2 {
         await_path(&a, far.0.name(), FOUND, PathKind::is_direct);
         more(&running, 50);
-        let start = Instant::now();
         happens(&router);
-        away = away.max(start.elapsed());
         more(&running, 50);
         await_path(far.0, "a", FOUND, |path| remote(path) == Some(router.wan4().into()));
     }
     far.0.must_ping(up.v4.into());
-    let told = stop_ping(running);
-    let gap_s = told.longest_gap_s();
-    let away_s = away.as_secs_f64();
-    assert!(
-        gap_s <= away_s + resumed_s,
-        "traffic stalled for {gap_s} s, but the router was down for only {away_s} s"
-    );
 }
 
 /// The events: a router loses its state, or gets another address.
@@ -146,7 +125,7 @@ fn a_router_reboots_or_moves_during_traffic_with_a_public_machine() {
         let [anchor] = internet.anchors(["anchor"]);
         let public = internet.public("public");
         let joined = public.join(&anchor.invite(&[]));
-        survives(&internet, &anchor, (&public, joined.v4), RESUMED_S, happens);
+        survives(&internet, &anchor, (&public, joined.v4), happens);
     }
 }
 
@@ -158,7 +137,7 @@ fn a_router_reboots_or_moves_during_traffic_with_another_home() {
         let router = home(&internet, NatKind::PortRestrictedX);
         let other = router.machine("other");
         let joined = other.join(&anchor.invite(&[]));
-        survives(&internet, &anchor, (&other, joined.v4), REPLACED_S, happens);
+        survives(&internet, &anchor, (&other, joined.v4), happens);
     }
 }
 
@@ -177,13 +156,6 @@ fn a_machine_moves_from_one_home_to_another() {
         more(&running, 50);
         await_path(&b, "a", FOUND, |path| remote(path) == Some(routers[next].wan4().into()));
     }
-    // Twice the usual time, because reconnecting the cable also takes time.
-    let told = stop_ping(running);
-    assert!(
-        told.longest_gap_s() <= 2.0 * RESUMED_S,
-        "traffic must resume in time, but stalled for {} s",
-        told.longest_gap_s()
-    );
 }
 
 mod long {

@@ -2,12 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use netns_tests::{Lab, Machine, Up, hashed_transfer, iperf_udp, peer, stop_ping, wait_until};
+use netns_tests::{DEADLINE, Lab, Machine, Up, hashed_transfer, iperf_udp, peer, stop_ping, wait_until};
 
 /// A restarted node with existing state must be reachable within this time.
 const BACK: Duration = Duration::from_secs(5);
-/// A node with a new address must be reachable within this time, in seconds.
-const ROAMED_S: f64 = 2.0;
 
 /// All host settings that a daemon may change.
 fn host(machine: &Machine) -> String {
@@ -114,13 +112,13 @@ fn the_founder_roams() {
     a.must_ping(joiner.v6.into());
 }
 
-/// Moves `mover` to another subnet and back while `traffic` is running, and checks that the interruption is short.
+/// Moves `mover` to another subnet and back while `traffic` is running, and checks that it continues. The simulator's
+/// `scenarios::recovery` checks how soon.
 fn roams(mover: &Machine, other: &Machine, traffic: netns_tests::Process) {
     let flows = |traffic: &netns_tests::Process, more: usize| {
         let replies = |text: &str| text.matches("bytes from").count();
         let goal = replies(&traffic.stdout()) + more;
-        let found =
-            traffic.wait_stdout(Duration::from_secs(15), |text| (replies(text) >= goal).then_some(()));
+        let found = traffic.wait_stdout(DEADLINE, |text| (replies(text) >= goal).then_some(()));
         assert!(found.is_some(), "no traffic: {}", traffic.stdout());
     };
     for _ in 0..2 {
@@ -129,16 +127,13 @@ fn roams(mover: &Machine, other: &Machine, traffic: netns_tests::Process) {
         mover.roam();
         flows(&traffic, 20);
         assert_eq!(mover.pid(), pid);
-        wait_until("the other end reports the new address", Duration::from_secs(5), || {
+        wait_until("the other end reports the new address", DEADLINE, || {
             let status = other.status();
             let remote = peer(&status, mover.name())["path"]["remote"].as_str()?.to_owned();
             let remote: std::net::SocketAddr = remote.parse().expect("IP:PORT");
             mover.underlay().contains(&remote.ip()).then_some(())
         });
     }
-    let result = stop_ping(traffic);
-    let gap = result.longest_gap_s();
-    assert!(gap <= ROAMED_S, "{} was not reached for {gap:.2} s after a change of address", mover.name());
 }
 
 #[test]

@@ -84,7 +84,7 @@ fn a_line_of_four_connects_through_hops() {
 #[test]
 fn a_failed_hop_is_replaced() {
     // Kill the relay, unplug it, or cut it off from only one of the two machines. No other node is notified in any of
-    // these cases.
+    // these cases. The simulator's `scenarios::recovery` checks how soon traffic continues.
     let ways: [fn(&Internet, &Machine, &Router); 3] =
         [|_, hop, _| hop.kill(), |_, hop, _| hop.unplug(), |internet, hop, router| internet.cut(hop, router)];
     for way in ways {
@@ -97,8 +97,9 @@ fn a_failed_hop_is_replaced() {
             |path: &PathKind| if let PathKind::Via(hops) = path { hops.last().cloned() } else { None };
         let used = last_hop(&await_path(&a, "b", FOUND, PathKind::is_via)).expect("a circuit has a hop");
         let running = a.ping_on(joined.v4.into(), 20);
-        let answers = |count| {
-            let enough = |text: &str| (text.matches("bytes from").count() >= count).then_some(());
+        let answers = |more| {
+            let goal = running.stdout().matches("bytes from").count() + more;
+            let enough = |text: &str| (text.matches("bytes from").count() >= goal).then_some(());
             let found = running.wait_stdout(Duration::from_secs(30), enough);
             assert!(found.is_some(), "no answers: {}", running.stdout());
         };
@@ -108,14 +109,8 @@ fn a_failed_hop_is_replaced() {
             .find(|anchor| anchor.name() == used)
             .expect("the hop in use must be one of the anchors");
         way(&internet, dead, &routers[1]);
-        answers(150);
+        answers(100);
         await_path(&a, "b", FOUND, |path| last_hop(path).is_some_and(|hop| hop != used));
-        let told = stop_ping(running);
-        assert!(
-            told.longest_gap_s() <= REPLACED_S,
-            "traffic must resume in time, but stalled for {} s",
-            told.longest_gap_s()
-        );
     }
 }
 

@@ -1,16 +1,14 @@
-//! Machines whose network disappears and returns, or that sleep. Traffic must continue as soon as possible.
+//! Machines whose network disappears and returns, or that sleep. Traffic must continue. The simulator's
+//! `scenarios::recovery` checks how soon, and `cargo xtask bench paths` measures it.
 
 use std::time::Duration;
 
 use netns_tests::{
-    Internet, LinkConditions, Machine, NatKind, PathKind, Plan, Router, await_path, resumed_after_s,
-    wait_until,
+    Internet, LinkConditions, Machine, NatKind, PathKind, Plan, Router, await_path, must_resume, wait_until,
 };
 
 /// An unobstructed path must be found within this time.
 const FOUND: Duration = Duration::from_secs(20);
-/// Traffic must continue within this time after the network has returned, in seconds.
-const RESUMED_S: f64 = 1.0;
 
 /// A machine in a home with two peers: a public machine, and one in another home.
 struct Scene {
@@ -43,13 +41,7 @@ fn survives(happens: fn(&Machine)) {
             await_path(from, to.name(), FOUND, PathKind::is_direct);
             await_path(to, from.name(), FOUND, PathKind::is_direct);
             let pid = scene.a.pid();
-            let resumed_s = resumed_after_s(from, target.into(), || happens(&scene.a));
-            assert!(
-                resumed_s <= RESUMED_S,
-                "{} does not reach {} for {resumed_s:.2} s after it is back",
-                from.name(),
-                to.name()
-            );
+            must_resume(from, target.into(), || happens(&scene.a));
             assert_eq!(scene.a.pid(), pid);
         }
     }
@@ -82,12 +74,7 @@ fn an_open_machine_gets_another_address() {
     for (from, to, target) in [(&open, "other", joined.v4.into()), (&other, "open", own)] {
         from.await_ping(target, FOUND);
         await_path(from, to, FOUND, PathKind::is_direct);
-        let resumed_s = resumed_after_s(from, target, || open.readdress());
-        assert!(
-            resumed_s <= RESUMED_S,
-            "{} does not reach {to} for {resumed_s:.2} s after the change",
-            from.name()
-        );
+        must_resume(from, target, || open.readdress());
         wait_until("the other end reports the new address", FOUND, || {
             let PathKind::Direct(remote) = netns_tests::path_kind(&other, "open") else { return None };
             open.underlay().contains(&remote.ip()).then_some(())

@@ -395,7 +395,8 @@ fn an_exit_shares_its_rate_between_users_and_not_connections() {
     });
     println!("{rates:.1?} Mbit/s");
     let total = rates[0] + rates[1];
-    assert!(total < RATE_MBIT * 1.2 && total > RATE_MBIT * 0.5, "{rates:?} Mbit/s");
+    // A busy machine forwards less. `overlay::node::tests::exit_share` checks that the whole rate is used.
+    assert!(total < RATE_MBIT * 1.2, "{rates:?} Mbit/s");
     assert!(rates[1] > total * 0.3, "the rate must be shared by user, not by connection: {rates:?} Mbit/s");
     assert!(exit.status()["drops"]["exit_budget"].as_u64().is_some_and(|count| count > 0));
 }

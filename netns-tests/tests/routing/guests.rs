@@ -1,12 +1,12 @@
 //! WireGuard guests: wireguard-go clients behind NATs reach the network through a member. This tests against an
 //! independent implementation of the protocol.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use netns_tests::{
     DEADLINE, Guest, Internet, Lab, Machine, NatKind, OwnEtc, Plan, RESOLVER, Router, captured_udp,
-    hashed_transfer, rss_kib, stop_ping, wait_until,
+    hashed_transfer, rss_kib, wait_until,
 };
 use serde_json::Value;
 
@@ -187,11 +187,11 @@ fn guest_traffic_is_encrypted_on_every_wire() {
 
 /// Rate of the flood in datagrams per second.
 const FLOOD_PER_S: u32 = 20_000;
-/// Duration of the flood in seconds.
-const FLOOD_S: u32 = 6;
-/// A new device must have a session within this time. If the host demanded a cookie, the device would retry only after
-/// 5 s.
-const SESSION: Duration = Duration::from_secs(2);
+/// Number of pings to the host and to a guest that must be answered during the flood. `cargo xtask bench paths flood`
+/// measures how many are lost, and how long a new guest waits.
+const ANSWERS: usize = 100;
+/// The first bytes of WireGuard's cookie reply. A device that gets one retries only after 5 s.
+const COOKIE_REPLY: [u8; 4] = [3, 0, 0, 0];
 /// Maximum growth of memory in KiB.
 const GROWTH_KIB: u64 = 16 * 1024;
 
@@ -202,40 +202,27 @@ fn a_flood_of_valid_initiations_does_not_disturb_members_and_guests() {
     let [device, later, stranger] = ["device", "later", "stranger"].map(|name| lab.machine(name));
     let configuration = add(&host, &["phone"]);
     let second = add(&host, &["tablet"]);
-    let capture = device.capture("udp");
-    let phone = Guest::up(&device, &configuration);
-    reaches(&device, joined.v4.into(), DEADLINE);
-    let sent = captured_udp(&capture.stop());
-    // The replayed MAC is valid. Only a cookie would prove that the sender does not own its source address.
-    let initiation = sent
-        .into_iter()
-        .find(|datagram| datagram.starts_with(&[1, 0, 0, 0]))
-        .expect("the capture must contain an initiation");
+    let (phone, initiation) = Guest::up_with_initiation(&device, &configuration, joined.v4.into());
     let pid = host.pid();
     let memory = rss_kib(host.pid());
-    let members = other.ping_on(up.v4.into(), 50);
-    let guests = other.ping_on(phone.addresses[0], 50);
-    let target = SocketAddr::new(host.underlay()[0], up.port);
-    let socket = stranger.enter(|| UdpSocket::bind("0.0.0.0:0").expect("binding a free port must succeed"));
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            let burst = FLOOD_PER_S / 500;
-            let pause = Duration::from_millis(2);
-            for _ in 0..FLOOD_S * 500 {
-                (0..burst).for_each(|_| drop(socket.send_to(&initiation, target)));
-                std::thread::sleep(pause);
-            }
-        });
-        wait_until("the flood has arrived", DEADLINE, || {
-            (host.status()["drops"]["guest"].as_u64()? > u64::from(FLOOD_PER_S)).then_some(())
-        });
-        let _tablet = Guest::up(&later, &second);
-        reaches(&later, joined.v4.into(), SESSION);
+
+    let flood = stranger.flood(SocketAddr::new(host.underlay()[0], up.port), initiation, FLOOD_PER_S);
+    wait_until("the flood has arrived", DEADLINE, || {
+        (host.status()["drops"]["guest"].as_u64()? > u64::from(FLOOD_PER_S)).then_some(())
     });
-    for steady in [members, guests] {
-        let ping = stop_ping(steady);
-        assert!(ping.lost().len() * 100 <= ping.received as usize, "{}", ping.text);
+    let steady = [up.v4.into(), phone.addresses[0]].map(|to| other.ping_on(to, 50));
+    let capture = later.capture("udp");
+    let _tablet = Guest::up(&later, &second);
+    reaches(&later, joined.v4.into(), DEADLINE);
+    let datagrams = captured_udp(&capture.stop());
+    let got_cookie = datagrams.iter().any(|datagram| datagram.starts_with(&COOKIE_REPLY));
+    assert!(!datagrams.is_empty() && !got_cookie, "a new device must get its session without a cookie");
+    for ping in steady {
+        let enough = |text: &str| (text.matches("bytes from").count() >= ANSWERS).then_some(());
+        assert!(ping.wait_stdout(DEADLINE, enough).is_some(), "{}", ping.stdout());
     }
+    drop(flood);
+
     assert!(host.runs() && host.pid() == pid);
     let grown = rss_kib(pid).saturating_sub(memory);
     assert!(grown < GROWTH_KIB, "memory must stay bounded, but grew by {grown} KiB");

@@ -1,6 +1,6 @@
 //! Visitors reach a shared service through NATs, with a DHT of two implementations or with a gateway.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use netns_tests::{
     DEADLINE, Echo, Implementation, Internet, LinkConditions, Machine, NatKind, Plan, Router, Share, Visitor,
@@ -9,8 +9,6 @@ use netns_tests::{
 
 use super::hostile::{add_mesh_address, decode};
 
-/// From the start of `open` to the service's first answer.
-const OPENED: Duration = Duration::from_secs(3);
 const WEB: [&str; 3] = ["web", "--port", "8000"];
 
 fn behind(internet: &Internet, kind: NatKind, name: &str) -> (Router, Machine) {
@@ -53,7 +51,7 @@ fn hides_a_mesh_address_from_the_dht(home: &Router, owner: &Machine, agent: &Sha
     assert!(!is_named(), "the link must not have a mesh address");
 }
 
-/// One test, because the DHT takes long to start.
+/// One test, because the DHT takes long to start. `cargo xtask bench paths share` measures how long a visitor waits.
 #[test]
 fn the_dht_connects_two_homes_without_a_public_member() {
     let internet = Internet::new();
@@ -73,7 +71,6 @@ fn the_dht_connects_two_homes_without_a_public_member() {
         let start = Instant::now();
         Visitor::open(&friend, &link, &[]).must_echo();
         eprintln!("{kind:?} took {:?}", start.elapsed());
-        assert!(start.elapsed() <= OPENED);
 
         owner.json(&["share", "stop", "web"]);
         let late = Visitor::launch(&friend, &link, &[]).done(DEADLINE);

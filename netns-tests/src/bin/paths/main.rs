@@ -5,8 +5,10 @@
 //! run, and the alternatives of a comparison take turns.
 
 mod event;
+mod flood;
 mod join;
 mod keepalive;
+mod share;
 mod switch;
 mod throughput;
 
@@ -20,16 +22,18 @@ const HELP: &str = "\
 Usage: bench paths [--runs N] [WHAT...]
 
   --runs N  runs of each measurement (join: 10, keepalive: 1, others: 5)
-  WHAT      any of join, switch, event, throughput, keepalive (all)
+  WHAT      any of join, switch, event, throughput, keepalive, flood, share (all)
 ";
 /// A benchmark: its name, its default number of runs, and its function.
 type Benchmark = (&'static str, usize, fn(usize));
-const ALL: [Benchmark; 5] = [
+const ALL: [Benchmark; 7] = [
     ("join", 10, join::measure),
     ("switch", 5, switch::measure),
     ("event", 5, event::measure),
     ("throughput", 5, throughput::measure),
     ("keepalive", 1, keepalive::measure),
+    ("flood", 5, flood::measure),
+    ("share", 5, share::measure),
 ];
 /// Delay between a home and the internet, in milliseconds.
 const WIRE_MS: u64 = 10;

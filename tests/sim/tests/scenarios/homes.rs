@@ -13,7 +13,7 @@ fn settle(homes: &[(Kind, usize)]) -> (World, Vec<Home>) {
     settle_in(World::new(11), homes)
 }
 
-fn settle_in(mut world: World, homes: &[(Kind, usize)]) -> (World, Vec<Home>) {
+pub(super) fn settle_in(mut world: World, homes: &[(Kind, usize)]) -> (World, Vec<Home>) {
     let homes = world.homes(homes);
     let founder = homes[0].machines[0];
     world.found(founder, "10.77.0.0/24");
@@ -176,7 +176,7 @@ fn a_short_mapping_lifetime_applies_only_to_its_own_home() {
 }
 
 /// `a` sends a packet every 50 ms and `b` answers. Returns the longest time without an answer.
-fn converse(world: &mut World, a: usize, b: usize, duration: Duration) -> Duration {
+pub(super) fn converse(world: &mut World, a: usize, b: usize, duration: Duration) -> Duration {
     let end = world.at() + duration;
     let step = Duration::from_millis(10);
     let mut asked = vec![];

@@ -7,6 +7,7 @@ mod homes;
 mod membership;
 mod parts;
 mod paths;
+mod recovery;
 mod services;
 mod shaping;
 mod versions;
