@@ -13,7 +13,8 @@ use crate::setup::{packages, tools};
 /// If something cannot be built or run.
 pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
     let privilege = Privilege::find("measuring in network namespaces")?;
-    packages::install_for_tests(privilege)?;
+    packages::VPN.provide(privilege)?;
+    packages::BENCH.provide(privilege)?;
     let (program, arguments) = match arguments.first().map_or("-", String::as_str) {
         "paths" => {
             build_programs(&["hopmesh-share"], "release")?;

@@ -22,12 +22,13 @@ Usage: cargo xtask COMMAND
 
   up [ARGUMENTS]     builds hopmesh and runs `hopmesh up ARGUMENTS` as root
   join [ARGUMENTS]   builds hopmesh and runs `hopmesh join ARGUMENTS` as root, which asks for the invite
-  test quick         compiles everything, and runs the unit tests of the packages that you have changed
-  test [GROUP...]    installs the programs that the tests need, then runs everything that CI runs;
-                     GROUP is lint, unit, sim, netns, long (thousands of random networks in the
-                     simulator and the slow tests, for releases) or platforms (builds for other
-                     systems, tested in emulators and containers);
-                     `test netns -- roaming`: only the tests with `roaming` in their name
+  test               installs the programs that the VPN's tests need, then runs these tests
+  test GROUP...      unit, sim, netns: one kind of them; `test netns -- roaming` selects by name;
+                     hub, nsm, share, work: the tests of an add-on;
+                     lint: formatting, licences, clippy, documentation and links;
+                     quick: compiles everything, and tests the packages that you have changed;
+                     long: thousands of simulated networks and the slow tests, for releases;
+                     platforms: builds for other systems, tested in emulators and containers
   bench [ARGUMENTS]  runs the benchmarks, and compares Hopmesh with other tunnels;
                      `bench tunnels`: only the comparison;
                      `bench NAME`: one of the measurements in CONTRIBUTING.md

@@ -1,18 +1,20 @@
-//! `cargo xtask test`: the checks that every change must pass.
+//! `cargo xtask test`: the tests of the VPN, or the named groups.
 //!
-//! 1. Builds all tests once, and meanwhile installs the programs that they need.
-//! 2. Runs the groups `unit` and `netns`, whose tests use real time. `.config/nextest.toml` schedules them.
-//! 3. Meanwhile runs `sim`, `lint` and the doctests at idle priority. They only compute, so load cannot fail them.
+//! 1. Builds all tests once, and meanwhile installs the programs that the selected ones need.
+//! 2. Runs the unit tests and those in namespaces, which use real time. `.config/nextest.toml` schedules them.
+//! 3. Meanwhile runs the simulators, `lint` and the doctests at idle priority. They only compute, so load cannot fail them.
 //! 4. Tests mixed networks if a format has changed, and runs `long` and `platforms` on request.
 //!
 //! All steps run even if one fails. The last line of the output is the number of passed and failed tests.
 
+mod add_on;
 mod documents;
 mod formats;
 mod nextest;
 mod platforms;
 mod portable;
 mod quick;
+mod selection;
 mod summary;
 
 use std::thread;
@@ -22,6 +24,7 @@ use crate::process::{Failure, cargo, when_idle, workspace};
 use crate::setup::{packages, tools};
 use formats::Fingerprint;
 use nextest::Nextest;
+use selection::{Group, Selection};
 use summary::Summary;
 
 /// Number of seeds of each kind for `long`, which take 30 to 90 minutes on two cores.
@@ -29,39 +32,7 @@ const LONG_SEEDS: &str = "3000";
 /// Selects the tests of `long` that need root.
 const IN_NAMESPACES: &str = "package(hopmesh-netns-tests)";
 
-/// Debian packages that unit tests need, each with a filter for those tests.
-const UNIT_TEST_PACKAGES: [(&str, &str); 9] = [
-    ("apt-utils", "binary(sign)"),
-    ("bind9-dnsutils", "test(/^dns::tests::/)"),
-    ("fish", "test(each_shell_takes_its_completions)"),
-    ("gpg", "binary(sign)"),
-    ("gpg-agent", "binary(sign)"),
-    ("man-db", "test(every_manual_page)"),
-    ("python3-libtorrent", "test(libtorrent::)"),
-    ("systemd-container", "test(the_unit_is_hardened) | test(the_units_have_a_low_exposure_score)"),
-    ("zsh", "test(each_shell_takes_its_completions)"),
-];
-
-/// A group of checks that can be named on the command line.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Group {
-    Lint,
-    Unit,
-    Sim,
-    Netns,
-    Long,
-    Platforms,
-    Quick,
-}
-
-/// The checks that the user has asked for.
-struct Selection<'a> {
-    groups: Vec<Group>,
-    /// Arguments for nextest, such as parts of test names.
-    filters: &'a [String],
-}
-
-/// Runs the named groups, or all that CI runs.
+/// Runs the named groups, or all tests of the VPN.
 ///
 /// # Errors
 /// If the arguments are invalid, or a named group needs root and cannot get it. Otherwise if something failed, after
@@ -94,83 +65,42 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
     summary.report()
 }
 
-impl<'a> Selection<'a> {
-    fn parse(names: &[String], filters: &'a [String]) -> Result<Self, Failure> {
-        let group = |name: &String| match name.as_str() {
-            "lint" => Ok(Group::Lint),
-            "unit" => Ok(Group::Unit),
-            "sim" => Ok(Group::Sim),
-            "netns" => Ok(Group::Netns),
-            "long" => Ok(Group::Long),
-            "platforms" => Ok(Group::Platforms),
-            "quick" => Ok(Group::Quick),
-            _ => Err(Failure::Usage(format!(
-                "there is no test group `{name}`: use lint, unit, sim, netns, long, platforms or quick"
-            ))),
-        };
-        let groups = match (names, filters) {
-            ([], []) => vec![Group::Lint, Group::Unit, Group::Sim, Group::Netns],
-            ([], _) => {
-                return Err(Failure::Usage("name a group before `--`: `test netns -- roaming`".into()));
-            }
-            _ => names.iter().map(group).collect::<Result<_, _>>()?,
-        };
-        Ok(Self { groups, filters })
-    }
-
-    fn has(&self, group: Group) -> bool {
-        self.groups.contains(&group)
-    }
-
-    /// Whether the group is selected without filters, and so with its additional steps.
-    fn has_all_of(&self, group: Group) -> bool {
-        self.has(group) && self.filters.is_empty()
-    }
-
-    fn needs_root(&self) -> bool {
-        self.has(Group::Netns) || self.has(Group::Long) || self.has(Group::Platforms)
-    }
-
-    fn needs_nextest(&self) -> bool {
-        self.needs_root() || self.has(Group::Unit) || self.has(Group::Sim)
-    }
-}
-
 /// Installs the missing programs while the tests are built. Returns `None` if no selected group uses nextest.
 fn prepare<'a>(selection: &Selection<'a>, root: Option<Privilege>) -> Result<Option<Nextest<'a>>, Failure> {
-    let install = || {
-        if let Some(root) = root {
-            packages::install_for_tests(root)?;
-            tools::NODE.provide()?;
-            tools::KUBECTL.provide()?;
-            tools::HELM.provide()?;
-            tools::K9S.provide()?;
-            if selection.has(Group::Platforms) {
-                packages::install(root, packages::FOR_PLATFORMS)?;
-            }
-        }
-        if selection.needs_nextest() {
-            tools::NEXTEST.provide()?;
-        }
-        if selection.has(Group::Lint) {
-            tools::DENY.provide()?;
-            tools::MDBOOK.provide()?;
-            tools::LYCHEE.provide()?;
-        }
-        Ok(())
-    };
     if !selection.needs_nextest() {
-        return install().map(|()| None);
+        return install(selection, root).map(|()| None);
     }
     thread::scope(|scope| {
-        let installation = scope.spawn(install);
+        let installation = scope.spawn(|| install(selection, root));
         nextest::build()?;
-        if selection.has(Group::Netns) {
-            portable::build()?;
-        }
         installation.join().expect("the installation does not panic")
     })?;
     Nextest::new(selection.filters).map(Some)
+}
+
+fn install(selection: &Selection<'_>, root: Option<Privilege>) -> Result<(), Failure> {
+    if let Some(root) = root {
+        packages::VPN.provide(root)?;
+        tools::NODE.provide()?;
+        for add_on in &selection.add_ons {
+            add_on.provide(root)?;
+        }
+        if selection.has(Group::Long) {
+            packages::LONG.provide(root)?;
+        }
+        if selection.has(Group::Platforms) {
+            packages::PLATFORMS.provide(root)?;
+        }
+    }
+    if selection.needs_nextest() {
+        tools::NEXTEST.provide()?;
+    }
+    if selection.has(Group::Lint) {
+        tools::DENY.provide()?;
+        tools::MDBOOK.provide()?;
+        tools::LYCHEE.provide()?;
+    }
+    Ok(())
 }
 
 fn run_tests(
@@ -179,16 +109,25 @@ fn run_tests(
     root: Option<Privilege>,
     summary: &mut Summary,
 ) {
+    // That build uses only one core at a time, so the unit tests run beside it.
+    thread::scope(|scope| {
+        let portable = scope.spawn(|| if selection.has(Group::Netns) { portable::build() } else { Ok(()) });
+        if let Some(filter) = selection.filter(Group::Unit) {
+            unit(selection, nextest, &filter, summary);
+        }
+        if let Err(failure) = portable.join().expect("the build does not panic") {
+            summary.fail("build portable", &failure);
+        }
+    });
+
     thread::scope(|scope| {
         let idle = scope.spawn(|| compute(selection, nextest));
-        if selection.has(Group::Unit) {
-            unit(nextest, summary);
-        }
-        if selection.has(Group::Netns) {
-            summary.nextest("netns", nextest.command("netns", None, root));
+        if let Some(filter) = selection.filter(Group::Netns) {
+            summary.nextest("netns", nextest.command("netns", Some(&filter), root));
         }
         summary.merge(idle.join().expect("no step panics"));
     });
+
     if selection.has_all_of(Group::Netns) {
         mixed_networks(nextest, root, summary);
     }
@@ -200,23 +139,30 @@ fn run_tests(
     }
 }
 
-/// Runs the unit tests, except those whose Debian packages are missing.
-fn unit(nextest: &Nextest<'_>, summary: &mut Summary) {
-    let missing = packages::missing_for_tests();
-    let mut filter = "all()".to_owned();
-    for (package, tests) in UNIT_TEST_PACKAGES.iter().filter(|(package, _)| missing.contains(package)) {
-        summary
-            .skip(tests, &format!("the Debian package {package} is missing, and installing it needs root"));
-        filter += &format!(" & not ({tests})");
-    }
-    summary.nextest("unit", nextest.command("unit", Some(&filter), None));
+/// Runs the unit tests. Those that need other programs run only if these are installed.
+fn unit(selection: &Selection<'_>, nextest: &Nextest<'_>, filter: &str, summary: &mut Summary) {
+    let missing = packages::VPN.missing();
+    let command = if missing.is_empty() || !selection.has(Group::Unit) {
+        nextest.command("unit", Some(filter), None)
+    } else {
+        let reason =
+            format!("`cargo xtask test` installs the missing packages as root: {}", missing.join(" "));
+        summary.skip("the unit tests that need other programs", &reason);
+        nextest.without_ignored("unit", Some(filter), None)
+    };
+    summary.nextest("unit", command);
 }
 
 /// Runs the steps whose results do not depend on the machine's load, in the processor time that other tests leave.
 fn compute(selection: &Selection<'_>, nextest: &Nextest<'_>) -> Summary {
     let mut summary = Summary::default();
-    if selection.has(Group::Sim) {
-        summary.nextest("sim", when_idle(&nextest.command("sim", None, None)));
+    if let Some(filter) = selection.filter(Group::Sim) {
+        let mut sim = nextest.command("sim", Some(&filter), None);
+        // Not every add-on has a simulator.
+        if !selection.has(Group::Sim) && selection.filters.is_empty() {
+            sim.arg("--no-tests=pass");
+        }
+        summary.nextest("sim", when_idle(&sim));
     }
     summary.merge(lint(selection));
     if selection.has_all_of(Group::Unit) {

@@ -1,144 +1,176 @@
-//! The Debian packages that a node, the tests and the benchmarks need.
+//! The Debian packages that a node, the tests and the benchmarks need. The names are valid in Debian 12 and 13.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::tools;
 use crate::privilege::Privilege;
-use crate::process::{Failure, announce, checkout, run, unusable};
+use crate::process::{Failure, announce, checkout, output, run, unusable};
 
-/// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
-const PACKAGES: [&str; 65] = [
-    // Writes the index of an apt repository.
-    "apt-utils",
-    "bind9-dnsutils",
-    // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
-    "chromium-headless-shell",
-    // The only file in the container of `tests/nsm/vwires.rs`.
-    "busybox-static",
-    // For the downloads of pip and npm.
-    "ca-certificates",
-    "conntrack",
-    // The bridge networks of podman.
-    "containernetworking-plugins",
-    "curl",
-    // Contains only the program. The package `dbus` would also start it as a service.
-    "dbus-daemon",
-    // Creates the Debian system that `tests/packages/machines.rs` boots.
-    "debootstrap",
-    // Contains only the program. The package `dnsmasq` would also start it as a service.
-    "dnsmasq-base",
-    "dnsperf",
-    // Formats the disk of the emulated computer.
-    "e2fsprogs",
-    "ethtool",
-    // Contains the library that gives a daemon a separate clock.
-    "faketime",
-    "fastd",
-    // The tests load the completions for fish and zsh.
-    "fish",
-    "gcc",
-    "git",
-    "gpg",
-    "gpg-agent",
-    "iperf3",
-    "iproute2",
-    "iptables",
-    "iputils-ping",
-    // This and libdaemon0 are dependencies of avahi-daemon, which is only downloaded.
-    "libavahi-core7",
-    "libc6-dev",
-    "libdaemon0",
-    // Contains certutil, with which `hopmesh trust` changes the stores of browsers.
-    "libnss3-tools",
-    // Dependencies of the packages that are only downloaded: two for NetworkManager and one for systemd-resolved.
-    "libcurl3-gnutls",
-    "libglib2.0-0",
-    "libsystemd-shared",
-    // Dependencies of mosquitto, PostgreSQL and the SSH server, which are only downloaded.
-    "libdlt2",
-    "libwrap0",
-    "libxml2",
-    "lintian",
-    "man-db",
-    // Contains only the program. The package `miniupnpd` would also start it as a service.
-    "miniupnpd-nftables",
-    "mosquitto-clients",
-    // Builds a program with the resolver of musl.
-    "musl-tools",
-    "netcat-openbsd",
-    "nftables",
-    // Debian has no package with only the program. On a host with systemd, disable the unit if port 80 must stay free.
-    "nginx-light",
-    "openssh-client",
-    "openssl",
-    // An ACME server for tests.
-    "pebble",
-    "podman",
-    "postgresql-client-15",
-    "procps",
-    // Contains only the code. The package `certbot` would also start a timer.
-    "python3-certbot",
-    // Dependencies of firewalld, which is only downloaded.
-    "python3-dbus",
-    "python3-gi",
-    "python3-libtorrent",
-    "python3-paho-mqtt",
-    // The tests install a gRPC client for Python.
-    "python3-venv",
-    // Unlike crun, it also works with both versions of cgroups mounted.
-    "runc",
-    "strace",
-    // Contains systemd-nspawn.
-    "systemd-container",
-    "tcpdump",
-    // Contains only the program. The package `tinyproxy` would also start it as a service.
-    "tinyproxy-bin",
-    "tmux",
-    "wireguard-go",
-    "wireguard-tools",
-    // Scans the QR code in the console.
-    "zbar-tools",
-    "zsh",
-];
-
-/// Further packages for `cargo xtask test platforms`.
-pub(crate) const FOR_PLATFORMS: &[&str] = &[
-    // The pause process of podman's pods.
-    "catatonit",
-    "docker-compose",
-    "gcc-mingw-w64-x86-64-win32",
-    "qemu-user",
-    "rpm",
-    "unzip",
-    "wine",
-    "wine64",
-];
-
-/// Packages that tests unpack in an isolated folder. They must never be installed: systemd-resolved
-/// would replace the host's resolv.conf, NetworkManager would take over its interfaces, ufw and firewalld would close its
-/// ports, and the two packages with `resolvconf` conflict. tayga would start a NAT, and Caddy a web server.
-/// avahi-daemon would announce the host on its local network. PostgreSQL, OpenSSH and mosquitto would start servers.
-const DOWNLOADED: [&str; 16] = [
-    "avahi-daemon",
-    "caddy",
-    "dnsmasq-base",
-    "firewalld",
-    "libndp0",
-    "mosquitto",
-    "network-manager",
-    "openresolv",
-    "openssh-server",
-    "postgresql-15",
-    "python3-firewall",
-    "python3-nftables",
-    "resolvconf",
-    "systemd-resolved",
-    "tayga",
-    "ufw",
-];
 /// The download folder, relative to the repository.
 const DOWNLOADS: &str = "target/debian";
+
+/// The packages of one task, in addition to Debian's base system.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Packages {
+    pub(crate) installed: &'static [&'static str],
+    /// Packages that tests unpack in an isolated folder, because an installation would start a service or change the
+    /// host's network. Only the libraries that they need are installed. `*` stands for a version in the name.
+    pub(crate) downloaded: &'static [&'static str],
+}
+
+/// For the VPN's tests. All other tests and the benchmarks use the same lab, and need these too.
+pub(crate) const VPN: Packages = Packages {
+    installed: &[
+        // Writes the index of an apt repository.
+        "apt-utils",
+        "bind9-dnsutils",
+        // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
+        "chromium-headless-shell",
+        // The only file in the containers of tests.
+        "busybox-static",
+        // For the downloads of pip and npm.
+        "ca-certificates",
+        "conntrack",
+        // The bridge networks of podman.
+        "containernetworking-plugins",
+        "curl",
+        // Contains only the program. The package `dbus` would also start it as a service.
+        "dbus-daemon",
+        // Creates the Debian system that `tests/packages/machines.rs` boots.
+        "debootstrap",
+        // Contains only the program. The package `dnsmasq` would also start it as a service.
+        "dnsmasq-base",
+        // Contains the library that gives a daemon a separate clock.
+        "faketime",
+        // The tests load the completions for fish and zsh.
+        "fish",
+        "gcc",
+        "git",
+        "gpg",
+        "gpg-agent",
+        "gpgv",
+        "iperf3",
+        "iproute2",
+        "iptables",
+        "iputils-ping",
+        "libc6-dev",
+        // Contains certutil, with which `hopmesh trust` changes the stores of browsers.
+        "libnss3-tools",
+        "man-db",
+        // Contains only the program. The package `miniupnpd` would also start it as a service.
+        "miniupnpd-nftables",
+        // Reads the hub's frozen state.
+        "mosquitto-clients",
+        // Builds a program with the resolver of musl.
+        "musl-tools",
+        "netcat-openbsd",
+        "nftables",
+        // Debian has no package with only the program. On a host with systemd, disable the unit if port 80 must stay free.
+        "nginx-light",
+        "openssh-client",
+        "openssl",
+        "podman",
+        "postgresql-client",
+        "procps",
+        // Dependencies of firewalld, which is only downloaded.
+        "python3-dbus",
+        "python3-gi",
+        "python3-libtorrent",
+        // The tests install a gRPC client for Python.
+        "python3-venv",
+        // Unlike crun, it also works with both versions of cgroups mounted.
+        "runc",
+        "strace",
+        // Contains systemd-nspawn.
+        "systemd-container",
+        "tcpdump",
+        // Contains only the program. The package `tinyproxy` would also start it as a service.
+        "tinyproxy-bin",
+        "tmux",
+        "wireguard-go",
+        "wireguard-tools",
+        // Scans the QR code in the console.
+        "zbar-tools",
+        "zsh",
+    ],
+    downloaded: &[
+        "avahi-daemon",
+        "caddy",
+        "dnsmasq-base",
+        "firewalld",
+        "libndp0",
+        "network-manager",
+        "openresolv",
+        "openssh-server",
+        "postgresql-*",
+        "python3-firewall",
+        "python3-nftables",
+        "resolvconf",
+        "systemd-resolved",
+        "tayga",
+        "ufw",
+    ],
+};
+
+/// For `cargo xtask test long`. e2fsprogs formats the disk of the emulated computer.
+pub(crate) const LONG: Packages = Packages { installed: &["e2fsprogs", "lintian"], downloaded: &[] };
+
+/// For `cargo xtask test platforms`.
+pub(crate) const PLATFORMS: Packages = Packages {
+    installed: &[
+        // The pause process of podman's pods.
+        "catatonit",
+        "docker-compose",
+        "e2fsprogs",
+        "gcc-mingw-w64-x86-64-win32",
+        "qemu-user",
+        "rpm",
+        "unzip",
+        "wine",
+        "wine64",
+    ],
+    downloaded: &[],
+};
+
+/// For `cargo xtask bench`.
+pub(crate) const BENCH: Packages =
+    Packages { installed: &["dnsperf", "ethtool", "fastd"], downloaded: &["mosquitto"] };
+
+impl Packages {
+    /// Installs and downloads the missing packages.
+    ///
+    /// # Errors
+    /// If apt-get fails.
+    pub(crate) fn provide(&self, root: Privilege) -> Result<(), Failure> {
+        install(root, self.installed)?;
+        if !tools::is_installed("apt-get") {
+            return Ok(());
+        }
+
+        let folder = checkout().join(DOWNLOADS);
+        fs::create_dir_all(&folder).map_err(|error| unusable(&folder, &error))?;
+        let wanted: Vec<&str> =
+            self.downloaded.iter().copied().filter(|name| file(&folder, name).is_none()).collect();
+        if !wanted.is_empty() {
+            announce(&format!("downloading {}", wanted.join(" ")));
+            run(&mut apt_get(root, &["update"]))?;
+            let patterns = wanted.iter().map(|name| format!("?name(^{}$)", name.replace('*', "[0-9]+")));
+            run(Command::new("apt-get").args(["--quiet", "download"]).args(patterns).current_dir(&folder))?;
+        }
+
+        let files = self.downloaded.iter().filter_map(|name| file(&folder, name));
+        let depends = |file| output(Command::new("dpkg-deb").arg("--field").arg(file).arg("Depends"));
+        let depends: Vec<String> = files.filter_map(depends).collect();
+        install(root, &libraries(&depends.join(",")))
+    }
+
+    /// The packages that should be installed but are not. It is empty on a system without dpkg.
+    pub(crate) fn missing(&self) -> Vec<&'static str> {
+        status(self.installed).map(|status| missing(self.installed, &status)).unwrap_or_default()
+    }
+}
 
 /// Installs nftables, without which a node protects and forwards nothing, unless it is installed.
 ///
@@ -146,20 +178,6 @@ const DOWNLOADS: &str = "target/debian";
 /// If apt-get fails.
 pub(crate) fn install_for_node(root: Privilege) -> Result<(), Failure> {
     if tools::is_installed("nft") { Ok(()) } else { install(root, &["nftables"]) }
-}
-
-/// Installs and downloads the missing packages of the tests.
-///
-/// # Errors
-/// If apt-get fails.
-pub(crate) fn install_for_tests(root: Privilege) -> Result<(), Failure> {
-    install(root, &PACKAGES)?;
-    download_missing(root)
-}
-
-/// The packages of the tests that are not installed. It is empty on a system without dpkg.
-pub(crate) fn missing_for_tests() -> Vec<&'static str> {
-    status(&PACKAGES).map(|status| missing(&PACKAGES, &status)).unwrap_or_default()
 }
 
 /// Installs those of `packages` that are missing.
@@ -208,52 +226,57 @@ fn missing<'a>(packages: &[&'a str], status: &str) -> Vec<&'a str> {
     packages.iter().copied().filter(|package| !installed(package)).collect()
 }
 
-fn download_missing(root: Privilege) -> Result<(), Failure> {
-    let folder = checkout().join(DOWNLOADS);
-    let failed = |error| unusable(&folder, &error);
-    fs::create_dir_all(&folder).map_err(failed)?;
-    let entries = fs::read_dir(&folder).map_err(failed)?.filter_map(Result::ok);
-    let files: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    let wanted = not_downloaded(&files);
-    if wanted.is_empty() || !tools::is_installed("apt-get") {
-        return Ok(());
-    }
-    announce(&format!("downloading {}", wanted.join(" ")));
-    run(&mut apt_get(root, &["update"]))?;
-    run(Command::new("apt-get").args(["--quiet", "download"]).args(wanted).current_dir(&folder))
+/// The completely downloaded file of a package.
+fn file(folder: &Path, package: &str) -> Option<PathBuf> {
+    let mut files = fs::read_dir(folder).ok()?.filter_map(Result::ok);
+    let found = files.find(|file| is_file_of(&file.file_name().to_string_lossy(), package))?;
+    Some(found.path())
 }
 
-/// The packages that are missing among the downloaded files.
-fn not_downloaded(files: &[String]) -> Vec<&'static str> {
-    let is_there = |package: &str| {
-        let begin = format!("{package}_");
-        files.iter().any(|file| file.starts_with(&begin) && file.ends_with(".deb"))
+fn is_file_of(file: &str, package: &str) -> bool {
+    let beginning = match package.strip_suffix('*') {
+        Some(name) => name.to_owned(),
+        None => format!("{package}_"),
     };
-    DOWNLOADED.into_iter().filter(|package| !is_there(package)).collect()
+    file.starts_with(&beginning) && file.ends_with(".deb")
+}
+
+/// The shared libraries in a field `Depends`. Their names contain a version, unlike those of plug-ins such as
+/// libpam-systemd, which would change the host.
+fn libraries(depends: &str) -> Vec<&str> {
+    let names = depends.split(',').filter_map(|dependency| dependency.split_whitespace().next());
+    let is_library = |name: &&str| name.starts_with("lib") && name.contains(|c: char| c.is_ascii_digit());
+    // PostgreSQL needs these 100 MB only for its JIT compiler, which the tests switch off.
+    names.filter(is_library).filter(|name| !name.starts_with("libllvm")).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{DOWNLOADED, PACKAGES, missing, not_downloaded};
+    use super::*;
 
     #[test]
     fn an_interrupted_download_is_repeated() {
-        assert_eq!(not_downloaded(&[]), DOWNLOADED);
-        let all: Vec<String> = DOWNLOADED.iter().map(|package| format!("{package}_1_all.deb")).collect();
-        assert!(not_downloaded(&all).is_empty());
-        let cut = all.iter().map(|file| file.replace("resolvconf_1_all.deb", "resolvconf_1_all.deb.part"));
-        assert_eq!(not_downloaded(&cut.collect::<Vec<_>>()), ["resolvconf"]);
+        assert!(is_file_of("resolvconf_1_all.deb", "resolvconf"));
+        assert!(is_file_of("postgresql-17_17.6_amd64.deb", "postgresql-*"));
+        assert!(!is_file_of("resolvconf_1_all.deb.part", "resolvconf"));
+        assert!(!is_file_of("resolvconf-admin_1_all.deb", "resolvconf"));
+    }
+
+    #[test]
+    fn only_shared_libraries_are_installed_for_a_download() {
+        let depends = "libc6 (>= 2.34), libglib2.0-0t64, dbus | libx1, libpam-systemd, libllvm14\n,libndp0";
+        assert_eq!(libraries(depends), ["libc6", "libglib2.0-0t64", "libndp0"]);
     }
 
     #[test]
     fn removed_unknown_and_half_installed_packages_are_missing() {
-        assert_eq!(missing(&PACKAGES, ""), PACKAGES);
+        assert_eq!(missing(VPN.installed, ""), VPN.installed);
         let all: String =
-            PACKAGES.iter().map(|package| format!("{package} install ok installed\n")).collect();
-        assert!(missing(&PACKAGES, &all).is_empty());
+            VPN.installed.iter().map(|package| format!("{package} install ok installed\n")).collect();
+        assert!(missing(VPN.installed, &all).is_empty());
         let status = all.replace("iperf3 install ok installed", "iperf3 deinstall ok config-files");
-        assert_eq!(missing(&PACKAGES, &status), ["iperf3"]);
+        assert_eq!(missing(VPN.installed, &status), ["iperf3"]);
         let status = all.replace("procps install ok installed", "procps install ok half-configured");
-        assert_eq!(missing(&PACKAGES, &status), ["procps"]);
+        assert_eq!(missing(VPN.installed, &status), ["procps"]);
     }
 }

@@ -39,7 +39,7 @@ pub(crate) const LYCHEE: Tool = Tool {
     is_suitable: |version| version.starts_with(&[0, 23]),
     source: Source::Crate { version: "0.23.0" },
 };
-/// Runs the JavaScript clients of the hub. Version 20.10 added WebSockets.
+/// Runs the tests in a browser, and the JavaScript clients of the hub. Version 20.10 added WebSockets.
 pub(crate) const NODE: Tool = Tool {
     name: "node",
     version_arguments: &["--version"],
@@ -225,8 +225,11 @@ fn from_pypi(name: &str, requirement: &str) -> Result<(), Failure> {
 
 fn from_crates_io(name: &str, version: &str) -> Result<(), Failure> {
     let root = folder().join(name);
-    // The default features add nothing that we use, such as nextest's update of itself.
-    let mut install = cargo(["install", "--locked", "--no-default-features", name, "--version", version]);
+    // The default features add nothing that we use, such as nextest's update of itself. Optimising these programs
+    // would take longer than they run.
+    let mut install =
+        cargo(["install", "--locked", "--debug", "--no-default-features", name, "--version", version]);
+    install.env("CARGO_PROFILE_DEV_DEBUG", "false");
     run(install.arg("--root").arg(&root))?;
     link(name, &root.join("bin").join(name))
 }
