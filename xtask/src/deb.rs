@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::dist::Architecture;
-use crate::process::{Failure, build_programs, checkout, output, run, target_directory, unusable};
+use crate::process::{Failure, QUICK, build_programs, checkout, output, run, target_directory, unusable};
 use add_on::{ADD_ONS, NODE, Package};
 
 /// The version of the workspace.
@@ -35,7 +35,7 @@ pub(crate) struct Build {
     date: String,
 }
 
-/// Builds the named packages, or all, and prints their paths. `--profile dev` builds faster, for experiments.
+/// Builds the named packages, or all, and prints their paths. `--profile release` gives smaller programs.
 /// `--binary FILE` uses an existing `hopmesh` and the programs beside it. `--output FOLDER` replaces `target/package`.
 ///
 /// # Errors
@@ -51,7 +51,7 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
         Failure::Usage(format!("use `deb [{names}] [--profile PROFILE | --binary FILE] [--output FOLDER]`"))
     };
     let mut packages = vec![];
-    let mut profile = "release";
+    let mut profile = QUICK;
     let mut binary = None;
     let mut folder = None;
     let mut words = arguments.iter().map(String::as_str);

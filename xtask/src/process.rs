@@ -115,6 +115,9 @@ pub(crate) fn output(command: &mut Command) -> Option<String> {
     done.status.success().then(|| String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
+/// The cargo profile that `up`, `join` and `deb` share, so that a new user waits for only one build.
+pub(crate) const QUICK: &str = "quick";
+
 /// The crates of `hopmesh` and `hopmeshd`.
 pub(crate) const NODE_CRATES: &[&str] = &["hopmesh-programs"];
 
