@@ -30,7 +30,7 @@ jobs:
           persist-credentials: false
       - name: Trust the checkout
         run: git config --global --add safe.directory "$PWD"
-      - name: Install micromamba, through which xtask gets its tools
+      - name: Install micromamba, through which xtask gets helm, k9s and its own tools
         uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
