@@ -50,7 +50,7 @@ impl<'m> Hub<'m> {
         let process =
             machine.start(&["sh", "-ec", MOSQUITTO, &machine.folder().to_string_lossy(), packages, settings]);
         let running = process.wait_stderr(DEADLINE, |log| log.find(" running"));
-        assert!(running.is_some(), "`cargo xtask test netns` downloads mosquitto: {}", process.stderr());
+        assert!(running.is_some(), "`cargo xtask test hub` downloads mosquitto: {}", process.stderr());
         process
     }
 

@@ -19,6 +19,9 @@ static LABS: AtomicU32 = AtomicU32::new(0);
 /// Timeout for `ip`, `nft` and similar commands, which normally finish immediately.
 const COMMAND: Duration = Duration::from_secs(20);
 
+/// The nice value of urgent tests. It gives them 28 times the processor time of others.
+const URGENT_NICENESS: i32 = -15;
+
 /// The folder of a lab. It exists as long as any part of the lab.
 pub(crate) struct LabFolder {
     prefix: String,
@@ -36,6 +39,7 @@ impl LabFolder {
             "the netns tests create network namespaces: run them as root"
         );
         sweep();
+        raise_priority_if_urgent();
         let next = || format!("hm{}x{}", std::process::id(), LABS.fetch_add(1, Ordering::Relaxed));
         // A killed process with the same ID may have left its folder behind.
         let is_free = |prefix: &String| !std::env::temp_dir().join(prefix).exists();
@@ -136,6 +140,15 @@ impl Namespace {
 impl Drop for Namespace {
     fn drop(&mut self) {
         remove_namespace(&self.name);
+    }
+}
+
+/// Lets a test of the group `urgent` in `.config/nextest.toml` get the processor before other tests. Its threads and
+/// programs inherit the priority.
+fn raise_priority_if_urgent() {
+    if std::env::var("NEXTEST_TEST_GROUP").is_ok_and(|group| group == "urgent") {
+        // Root in a container may not. The test then runs like any other.
+        let _refused = rustix::process::setpriority_process(None, URGENT_NICENESS);
     }
 }
 

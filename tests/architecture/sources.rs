@@ -10,6 +10,12 @@ fn named_outside(library: &str, folder: &str, only: &str) -> Vec<String> {
     naming.map(|path| format!("{} names {library}, which is for {only} alone", path.display())).collect()
 }
 
+/// The package of `hopmesh` also builds the daemon, so its dependencies cannot show this.
+#[test]
+fn the_command_line_does_not_link_the_daemon() {
+    assert_none(&named_outside("daemon::", "programs/src", "programs/src/bin/hopmeshd.rs"));
+}
+
 #[test]
 fn dns_messages_are_read_and_written_in_one_folder() {
     assert_none(&named_outside("hickory", "src", "src/dns"));

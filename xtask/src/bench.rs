@@ -13,8 +13,9 @@ use crate::setup::{packages, tools};
 /// If something cannot be built or run.
 pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
     let privilege = Privilege::find("measuring in network namespaces")?;
-    packages::VPN.provide(privilege)?;
-    packages::BENCH.provide(privilege)?;
+    for packages in [packages::UNIT, packages::LAB, packages::BENCH] {
+        packages.provide(privilege)?;
+    }
     let (program, arguments) = match arguments.first().map_or("-", String::as_str) {
         "paths" => {
             build_programs(&["hopmesh-share"], "release")?;
@@ -54,7 +55,7 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
     run(command.arg(binary.with_file_name(program)).args(arguments))
 }
 
-/// A cargo command with the profile of the Debian package.
+/// A cargo command with the profile of a release.
 fn release(action: &str) -> Command {
     cargo([action, "--locked", "--profile", "release"])
 }

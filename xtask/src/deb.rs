@@ -11,7 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::dist::Architecture;
-use crate::process::{Failure, QUICK, build_programs, checkout, output, run, target_directory, unusable};
+use crate::process::{
+    Failure, QUICK_PROFILE, build_programs, checkout, output, run, target_directory, unusable,
+};
 use add_on::{ADD_ONS, NODE, Package};
 
 /// The version of the workspace.
@@ -51,7 +53,7 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
         Failure::Usage(format!("use `deb [{names}] [--profile PROFILE | --binary FILE] [--output FOLDER]`"))
     };
     let mut packages = vec![];
-    let mut profile = QUICK;
+    let mut profile = QUICK_PROFILE;
     let mut binary = None;
     let mut folder = None;
     let mut words = arguments.iter().map(String::as_str);

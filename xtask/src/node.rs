@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use crate::privilege::Privilege;
-use crate::process::{Failure, QUICK, build_hopmesh, command_line};
+use crate::process::{Failure, QUICK_PROFILE, build_hopmesh, command_line};
 use crate::setup::packages;
 
 /// Every invite contains this, also one that begins with DNS names.
@@ -25,7 +25,7 @@ pub(crate) fn run(what: &str, arguments: &[String]) -> Result<(), Failure> {
     }
     let privilege = Privilege::find("a network interface")?;
     packages::install_for_node(privilege)?;
-    let binary = build_hopmesh(QUICK)?;
+    let binary = build_hopmesh(QUICK_PROFILE)?;
     let mut command = privilege.command(binary);
     command.arg(what).args(arguments).env_remove("RUST_BACKTRACE");
     let error = command.exec();

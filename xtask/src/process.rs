@@ -116,7 +116,7 @@ pub(crate) fn output(command: &mut Command) -> Option<String> {
 }
 
 /// The cargo profile that `up`, `join` and `deb` share, so that a new user waits for only one build.
-pub(crate) const QUICK: &str = "quick";
+pub(crate) const QUICK_PROFILE: &str = "quick";
 
 /// The crates of `hopmesh` and `hopmeshd`.
 pub(crate) const NODE_CRATES: &[&str] = &["hopmesh-programs"];

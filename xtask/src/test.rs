@@ -62,6 +62,11 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
         Ok(None) => summary.merge(lint(&selection)),
         Err(failure) => summary.fail("preparation", &failure),
     }
+    if !selection.filters.is_empty() && summary.is_empty() {
+        let advice =
+            "no test of these groups matches; those of an add-on are in its own group, such as `hub`";
+        summary.fail("selection", &Failure::Failed(advice.into()));
+    }
     summary.report()
 }
 
@@ -80,7 +85,8 @@ fn prepare<'a>(selection: &Selection<'a>, root: Option<Privilege>) -> Result<Opt
 
 fn install(selection: &Selection<'_>, root: Option<Privilege>) -> Result<(), Failure> {
     if let Some(root) = root {
-        packages::VPN.provide(root)?;
+        packages::UNIT.provide(root)?;
+        packages::LAB.provide(root)?;
         tools::NODE.provide()?;
         for add_on in &selection.add_ons {
             add_on.provide(root)?;
@@ -141,7 +147,7 @@ fn run_tests(
 
 /// Runs the unit tests. Those that need other programs run only if these are installed.
 fn unit(selection: &Selection<'_>, nextest: &Nextest<'_>, filter: &str, summary: &mut Summary) {
-    let missing = packages::VPN.missing();
+    let missing = packages::UNIT.missing();
     let command = if missing.is_empty() || !selection.has(Group::Unit) {
         nextest.command("unit", Some(filter), None)
     } else {

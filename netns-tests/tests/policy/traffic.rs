@@ -6,7 +6,6 @@ use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use netns_tests::{
@@ -277,11 +276,10 @@ fn two_admins_lose_nothing_at_the_same_time_or_in_a_partition() {
 
 /// The example from the introduction of the Open Policy Agent's documentation, as the crate `regorus` ships it.
 fn sample_of_opa() -> String {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let output = Command::new(cargo)
-        .args(["metadata", "--format-version", "1", "--features=hopmesh-daemon/rego", "--locked"])
-        .output();
-    let metadata: Value = serde_json::from_slice(&output.unwrap().stdout).unwrap();
+    // xtask has saved the output of `cargo metadata`. After sudo, root may have no cargo.
+    let packages = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/nextest/packages.json");
+    let metadata: Value =
+        serde_json::from_slice(&fs::read(packages).expect("run `cargo xtask test`")).unwrap();
     let regorus =
         metadata["packages"].as_array().unwrap().iter().find(|package| package["name"] == "regorus");
     let manifest = Path::new(regorus.unwrap()["manifest_path"].as_str().unwrap());

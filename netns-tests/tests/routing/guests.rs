@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use netns_tests::{
     DEADLINE, Guest, Internet, Lab, Machine, NatKind, OwnEtc, Plan, RESOLVER, Router, captured_udp,
-    hashed_transfer, rss_kib, wait_until,
+    hashed_transfer, rss_kib, stop_ping, wait_until,
 };
 use serde_json::Value;
 
@@ -188,7 +188,7 @@ fn guest_traffic_is_encrypted_on_every_wire() {
 /// Rate of the flood in datagrams per second.
 const FLOOD_PER_S: u32 = 20_000;
 /// Number of pings to the host and to a guest that must be answered during the flood. `cargo xtask bench paths flood`
-/// measures how many are lost, and how long a new guest waits.
+/// measures the exact loss, and how long a new guest waits.
 const ANSWERS: usize = 100;
 /// The first bytes of WireGuard's cookie reply. A device that gets one retries only after 5 s.
 const COOKIE_REPLY: [u8; 4] = [3, 0, 0, 0];
@@ -220,6 +220,12 @@ fn a_flood_of_valid_initiations_does_not_disturb_members_and_guests() {
     for ping in steady {
         let enough = |text: &str| (text.matches("bytes from").count() >= ANSWERS).then_some(());
         assert!(ping.wait_stdout(DEADLINE, enough).is_some(), "{}", ping.stdout());
+        let ping = stop_ping(ping);
+        assert!(
+            ping.lost().len() * 10 <= ping.received as usize,
+            "at most a tenth may be lost: {}",
+            ping.text
+        );
     }
     drop(flood);
 

@@ -10,6 +10,8 @@ dpkg-deb --extract "$(ls "$1"/openssh-server_*.deb | tail -n 1)" tree
 ssh-keygen -q -t ed25519 -N '' -f host && ssh-keygen -q -t ed25519 -N '' -f key && chown 65534 key
 printf 'admin:*:0:0::/:/bin/sh\nsshd:*:1:1::/:/bin/false\nnobody:*:65534:65534::/:/bin/false\n' >passwd
 mount --bind passwd /etc/passwd && mount -t tmpfs run /run && mkdir -m 755 /run/sshd
+# Since OpenSSH 9.8, the server has helpers in this folder.
+mount -t overlay helpers -o "lowerdir=$0/tree/usr/lib/openssh:/usr/lib/openssh" /usr/lib/openssh
 "$0/tree/usr/sbin/sshd" -D -f /dev/null -h "$0/host" -o StrictModes=no -o "AuthorizedKeysFile=$0/key.pub" &"#;
 /// Continues with a web page, a git repository and PostgreSQL.
 const SERVERS: &str = r#"dpkg-deb --extract "$(ls "$1"/postgresql-[0-9]*_*.deb | tail -n 1)" tree

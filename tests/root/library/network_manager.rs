@@ -14,7 +14,7 @@ use crate::bus::{Daemon, PATIENCE, add_user, start, start_bus};
 use crate::machine::{OURS, THEIRS, alone, join_mesh, look_up, plan};
 use crate::server::{OUR_ANSWER, Server, THEIR_ANSWER};
 
-pub(crate) const PACKAGES: [&str; 3] = ["network-manager", "libndp0", "dnsmasq-base"];
+pub(crate) const PACKAGES: [&str; 2] = ["network-manager", "dnsmasq-base"];
 const CONNECTION: &str = "/etc/NetworkManager/system-connections/eth0.nmconnection";
 /// Our configuration file for dnsmasq.
 pub(crate) const OUR_FILE: &str = "/etc/NetworkManager/dnsmasq.d/hopmesh-hm0.conf";

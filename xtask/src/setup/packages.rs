@@ -20,12 +20,29 @@ pub(crate) struct Packages {
     pub(crate) downloaded: &'static [&'static str],
 }
 
-/// For the VPN's tests. All other tests and the benchmarks use the same lab, and need these too.
-pub(crate) const VPN: Packages = Packages {
+/// For the unit tests that `cargo test` ignores. The lab uses some of them too.
+pub(crate) const UNIT: Packages = Packages {
     installed: &[
         // Writes the index of an apt repository.
         "apt-utils",
         "bind9-dnsutils",
+        // The tests load the completions for fish and zsh.
+        "fish",
+        "gpg",
+        "gpg-agent",
+        "gpgv",
+        "man-db",
+        "python3-libtorrent",
+        // Contains systemd-nspawn, and brings systemd-analyze.
+        "systemd-container",
+        "zsh",
+    ],
+    downloaded: &[],
+};
+
+/// For the VPN's tests in namespaces. All other such tests and the benchmarks need these too.
+pub(crate) const LAB: Packages = Packages {
+    installed: &[
         // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
         "chromium-headless-shell",
         // The only file in the containers of tests.
@@ -44,13 +61,8 @@ pub(crate) const VPN: Packages = Packages {
         "dnsmasq-base",
         // Contains the library that gives a daemon a separate clock.
         "faketime",
-        // The tests load the completions for fish and zsh.
-        "fish",
         "gcc",
         "git",
-        "gpg",
-        "gpg-agent",
-        "gpgv",
         "iperf3",
         "iproute2",
         "iptables",
@@ -58,7 +70,6 @@ pub(crate) const VPN: Packages = Packages {
         "libc6-dev",
         // Contains certutil, with which `hopmesh trust` changes the stores of browsers.
         "libnss3-tools",
-        "man-db",
         // Contains only the program. The package `miniupnpd` would also start it as a service.
         "miniupnpd-nftables",
         // Reads the hub's frozen state.
@@ -77,14 +88,11 @@ pub(crate) const VPN: Packages = Packages {
         // Dependencies of firewalld, which is only downloaded.
         "python3-dbus",
         "python3-gi",
-        "python3-libtorrent",
         // The tests install a gRPC client for Python.
         "python3-venv",
         // Unlike crun, it also works with both versions of cgroups mounted.
         "runc",
         "strace",
-        // Contains systemd-nspawn.
-        "systemd-container",
         "tcpdump",
         // Contains only the program. The package `tinyproxy` would also start it as a service.
         "tinyproxy-bin",
@@ -93,14 +101,12 @@ pub(crate) const VPN: Packages = Packages {
         "wireguard-tools",
         // Scans the QR code in the console.
         "zbar-tools",
-        "zsh",
     ],
     downloaded: &[
         "avahi-daemon",
         "caddy",
         "dnsmasq-base",
         "firewalld",
-        "libndp0",
         "network-manager",
         "openresolv",
         "openssh-server",
@@ -114,7 +120,7 @@ pub(crate) const VPN: Packages = Packages {
     ],
 };
 
-/// For `cargo xtask test long`. e2fsprogs formats the disk of the emulated computer.
+/// For `cargo xtask test long`. e2fsprogs formats the disk of the emulated computer, and lintian checks our packages.
 pub(crate) const LONG: Packages = Packages { installed: &["e2fsprogs", "lintian"], downloaded: &[] };
 
 /// For `cargo xtask test platforms`.
@@ -156,13 +162,18 @@ impl Packages {
         if !wanted.is_empty() {
             announce(&format!("downloading {}", wanted.join(" ")));
             run(&mut apt_get(root, &["update"]))?;
-            let patterns = wanted.iter().map(|name| format!("?name(^{}$)", name.replace('*', "[0-9]+")));
+            let patterns = wanted.iter().map(|name| pattern(name));
             run(Command::new("apt-get").args(["--quiet", "download"]).args(patterns).current_dir(&folder))?;
         }
 
-        let files = self.downloaded.iter().filter_map(|name| file(&folder, name));
-        let depends = |file| output(Command::new("dpkg-deb").arg("--field").arg(file).arg("Depends"));
-        let depends: Vec<String> = files.filter_map(depends).collect();
+        let mut depends = Vec::new();
+        for name in self.downloaded {
+            let field = |file| output(Command::new("dpkg-deb").arg("--field").arg(file).arg("Depends"));
+            let lacking = || {
+                Failure::Failed(format!("{DOWNLOADS} has no valid {name}: delete that folder, and try again"))
+            };
+            depends.push(file(&folder, name).and_then(field).ok_or_else(lacking)?);
+        }
         install(root, &libraries(&depends.join(",")))
     }
 
@@ -185,6 +196,9 @@ pub(crate) fn install_for_node(root: Privilege) -> Result<(), Failure> {
 /// # Errors
 /// If apt-get fails.
 pub(crate) fn install(root: Privilege, packages: &[&str]) -> Result<(), Failure> {
+    if packages.is_empty() {
+        return Ok(());
+    }
     let Some(status) = status(packages) else {
         println!(
             "This system is not Debian: install these packages or their equivalents yourself: {}.",
@@ -224,6 +238,14 @@ fn missing<'a>(packages: &[&'a str], status: &str) -> Vec<&'a str> {
     let installed =
         |package: &str| status.lines().any(|line| line == format!("{package} install ok installed"));
     packages.iter().copied().filter(|package| !installed(package)).collect()
+}
+
+/// The argument of apt-get for a package whose name may end with `*`.
+fn pattern(package: &str) -> String {
+    match package.strip_suffix('*') {
+        Some(name) => format!("?name(^{name}[0-9]+$)?architecture(native)"),
+        None => package.to_owned(),
+    }
 }
 
 /// The completely downloaded file of a package.
@@ -270,13 +292,13 @@ mod tests {
 
     #[test]
     fn removed_unknown_and_half_installed_packages_are_missing() {
-        assert_eq!(missing(VPN.installed, ""), VPN.installed);
+        assert_eq!(missing(LAB.installed, ""), LAB.installed);
         let all: String =
-            VPN.installed.iter().map(|package| format!("{package} install ok installed\n")).collect();
-        assert!(missing(VPN.installed, &all).is_empty());
+            LAB.installed.iter().map(|package| format!("{package} install ok installed\n")).collect();
+        assert!(missing(LAB.installed, &all).is_empty());
         let status = all.replace("iperf3 install ok installed", "iperf3 deinstall ok config-files");
-        assert_eq!(missing(VPN.installed, &status), ["iperf3"]);
+        assert_eq!(missing(LAB.installed, &status), ["iperf3"]);
         let status = all.replace("procps install ok installed", "procps install ok half-configured");
-        assert_eq!(missing(VPN.installed, &status), ["procps"]);
+        assert_eq!(missing(LAB.installed, &status), ["procps"]);
     }
 }

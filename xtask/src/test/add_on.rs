@@ -49,7 +49,7 @@ impl AddOn {
 }
 
 /// The filter of nextest that selects the VPN's tests: all that belong to no add-on, so that none is left out.
-pub(super) fn no_add_on() -> String {
+pub(super) fn vpn_filter() -> String {
     let filters: Vec<String> = ALL.iter().map(AddOn::filter).collect();
     format!("not ({})", filters.join(" | "))
 }

@@ -54,7 +54,7 @@ impl<'a> Nextest<'a> {
     /// Creates the command that runs a profile of `.config/nextest.toml`. `filter` selects some of its tests. With
     /// `root`, they run as root.
     pub(super) fn command(&self, profile: &str, filter: Option<&str>, root: Option<Privilege>) -> Command {
-        self.run("all", profile, filter, root)
+        self.create("--run-ignored=all", profile, filter, root)
     }
 
     /// Like [`Nextest::command`], without the tests that `cargo test` ignores.
@@ -64,12 +64,12 @@ impl<'a> Nextest<'a> {
         filter: Option<&str>,
         root: Option<Privilege>,
     ) -> Command {
-        self.run("default", profile, filter, root)
+        self.create("--run-ignored=default", profile, filter, root)
     }
 
-    fn run(&self, ignored: &str, profile: &str, filter: Option<&str>, root: Option<Privilege>) -> Command {
+    fn create(&self, ignored: &str, profile: &str, filter: Option<&str>, root: Option<Privilege>) -> Command {
         let mut command = tools::command("cargo-nextest");
-        command.args(["nextest", "run", "--color=never", "--profile", profile, "--run-ignored", ignored]);
+        command.args(["nextest", "run", "--color=never", "--profile", profile, ignored]);
         command.arg("--cargo-metadata").arg(self.folder.join(PACKAGES));
         command.arg("--binaries-metadata").arg(self.folder.join(PROGRAMS));
         command.args(filter.map(|filter| format!("--filterset={filter}")));

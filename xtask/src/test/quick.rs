@@ -15,7 +15,11 @@ pub(super) fn tests() -> Result<Vec<Command>, Failure> {
     let tests = manifests(root, &changed_files(root)?).into_iter().map(|manifest| {
         let mut test = cargo(["test", "--locked", "--bins", "--manifest-path"]);
         let has_library = ["src/lib.rs", "lib.rs"].iter().any(|file| manifest.with_file_name(file).exists());
-        test.arg(manifest).args(has_library.then_some("--lib"));
+        test.arg(&manifest).args(has_library.then_some("--lib"));
+        // The root's manifest alone would select all default members.
+        if manifest.parent() == Some(root) {
+            test.arg("--package=hopmesh");
+        }
         test
     });
     Ok(tests.collect())

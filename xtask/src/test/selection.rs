@@ -87,7 +87,7 @@ impl<'a> Selection<'a> {
     pub(super) fn filter(&self, kind: Group) -> Option<String> {
         let mut owners: Vec<String> = self.add_ons.iter().map(|add_on| add_on.filter()).collect();
         if self.has(kind) {
-            owners.push(add_on::no_add_on());
+            owners.push(add_on::vpn_filter());
         }
         (!owners.is_empty()).then(|| owners.join(" | "))
     }
@@ -106,7 +106,7 @@ mod tests {
         let selection = parse("").unwrap();
         assert!(selection.add_ons.is_empty());
         for kind in VPN {
-            assert_eq!(selection.filter(kind), Some(add_on::no_add_on()));
+            assert_eq!(selection.filter(kind), Some(add_on::vpn_filter()));
         }
     }
 

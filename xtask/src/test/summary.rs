@@ -9,7 +9,7 @@ use crate::process::{Failure, run_step};
 pub(super) struct Summary {
     passed: u64,
     failed: u64,
-    /// Lines about tests and steps that failed, were flaky or were skipped.
+    /// Lines about tests and steps that failed or were skipped.
     notes: Vec<String>,
 }
 
@@ -39,6 +39,11 @@ impl Summary {
     pub(super) fn skip(&mut self, tests: &str, reason: &str) {
         self.failed += u64::from(std::env::var_os("CI").is_some());
         self.notes.push(format!("skipped: {tests}: {reason}"));
+    }
+
+    /// Whether no test has run, and no step has failed.
+    pub(super) fn is_empty(&self) -> bool {
+        self.passed + self.failed == 0
     }
 
     /// Adds the results of other steps.
@@ -78,14 +83,14 @@ impl Summary {
         }
     }
 
-    /// Reads `Summary [ 1.5s] 13 tests run: 12 passed (1 flaky), 1 timed out`, and the tests that are listed after it.
+    /// Reads `Summary [ 1.5s] 13 tests run: 12 passed (1 slow), 1 timed out`, and the tests that are listed after it.
     fn read_nextest(&mut self, line: &str) {
         let line = line.trim();
         if line.starts_with("Summary [") {
             let run = number_before("test", line);
             let passed = number_before("passed", line);
             *self = Self { passed, failed: run.saturating_sub(passed), notes: vec![] };
-        } else if self.passed + self.failed > 0 && line.contains("s] ") {
+        } else if !self.is_empty() && line.contains("s] ") {
             self.notes.push(line.to_owned());
         }
     }
@@ -120,14 +125,14 @@ mod tests {
     }
 
     #[test]
-    fn counts_timeouts_as_failures_and_lists_flaky_tests() {
+    fn counts_timeouts_as_failures_and_lists_the_failed_tests() {
         let mut summary = Summary::default();
         let output = "  PASS [   0.1s] (1/9) a b\n    test result: FAILED. 0 passed; 1 failed\n\
-              Summary [  12.5s] 9 tests run: 7 passed (1 flaky), 1 failed, 1 timed out, 3 skipped\n\
-              FLAKY 2/3 [   1.0s] (2/9) a c\nerror: test run failed";
+              Summary [  12.5s] 9 tests run: 7 passed (1 slow), 1 failed, 1 timed out, 3 skipped\n\
+              FAIL [   1.0s] (2/9) a c\nerror: test run failed";
         assert!(!summary.nextest("netns", printing(output, 100)));
         assert_eq!((summary.passed, summary.failed), (7, 2));
-        assert_eq!(summary.notes[0], "FLAKY 2/3 [   1.0s] (2/9) a c");
+        assert_eq!(summary.notes[0], "FAIL [   1.0s] (2/9) a c");
         assert_eq!(summary.notes.len(), 2);
     }
 

@@ -13,8 +13,9 @@ use crate::{await_denied, await_open, words};
 const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Copies OpenSSH's server from the downloads of the checkout `$1` to the tree `$2`, and admits the new key `key`.
 const COPY_SSHD: &str = r#"dpkg-deb --extract "$(ls "$1"/target/debian/openssh-server_*.deb | tail -n 1)" ssh
-libraries=$(ldd ssh/usr/sbin/sshd | grep -o '/[^ ]*' | sed 's,^/lib,/usr/lib,')
-tar -chP $libraries -C ssh usr/sbin/sshd | tar -x --skip-old-files -C "$2"
+programs=$(cd ssh && find usr/sbin usr/lib/openssh -type f -name 'sshd*')
+libraries=$(cd ssh && ldd $programs | grep -o '\s/[^ ]*' | sed 's,^\s*,,; s,^/lib,/usr/lib,' | sort -u)
+tar -chP $libraries -C ssh $programs | tar -x --skip-old-files -C "$2"
 ssh-keygen -q -t ed25519 -N '' -f key
 ssh-keygen -q -t ed25519 -N '' -f "$2/root/host"
 install -D key.pub "$2/root/.ssh/authorized_keys""#;
