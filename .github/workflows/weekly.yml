@@ -10,6 +10,11 @@ permissions:
   contents: read
 
 jobs:
+  # A change of the core alone does not run these in `.ci/run`.
+  add-ons:
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: cargo xtask test hub nsm share work
   long:
     uses: ./.github/workflows/debian.yml
     with:

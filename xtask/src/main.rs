@@ -24,7 +24,8 @@ Usage: cargo xtask COMMAND
   join [ARGUMENTS]   builds hopmesh and runs `hopmesh join ARGUMENTS` as root, which asks for the invite
   test               installs the programs that the VPN's tests need, then runs these tests
   test GROUP...      unit, sim, netns: one kind of them; `test netns -- roaming` selects by name;
-                     hub, nsm, share, work: the tests of an add-on;
+                     hub, nsm, share, work: the tests of an add-on; with `--if-changed`, only its
+                     unit tests if the others have passed since it or the API changed;
                      lint: formatting, licences, clippy, documentation and links;
                      quick: compiles everything, and tests the packages that you have changed;
                      long: thousands of simulated networks and the slow tests, for releases;

@@ -9,6 +9,7 @@
 
 mod add_on;
 mod documents;
+mod fingerprint;
 mod formats;
 mod nextest;
 mod platforms;
@@ -22,7 +23,7 @@ use std::thread;
 use crate::privilege::Privilege;
 use crate::process::{Failure, cargo, when_idle, workspace};
 use crate::setup::{packages, tools};
-use formats::Fingerprint;
+use fingerprint::Fingerprint;
 use nextest::Nextest;
 use selection::{Group, Selection};
 use summary::Summary;
@@ -115,7 +116,13 @@ fn run_tests(
     root: Option<Privilege>,
     summary: &mut Summary,
 ) {
-    // That build uses only one core at a time, so the unit tests run beside it.
+    // A change during the run must not count as tested.
+    let untested: Vec<_> = selection.add_ons.iter().filter_map(|add_on| add_on.untested()).collect();
+    for add_on in &selection.unchanged {
+        println!("{}: only its unit tests run, because it and the API have not changed", add_on.name);
+    }
+
+    // The portable daemon's crates compile one after the other, so the unit tests run beside them.
     thread::scope(|scope| {
         let portable = scope.spawn(|| if selection.has(Group::Netns) { portable::build() } else { Ok(()) });
         if let Some(filter) = selection.filter(Group::Unit) {
@@ -134,6 +141,12 @@ fn run_tests(
         summary.merge(idle.join().expect("no step panics"));
     });
 
+    if selection.filters.is_empty()
+        && summary.is_success()
+        && let Err(failure) = untested.iter().try_for_each(Fingerprint::save)
+    {
+        summary.fail("fingerprints", &failure);
+    }
     if selection.has_all_of(Group::Netns) {
         mixed_networks(nextest, root, summary);
     }
@@ -199,7 +212,7 @@ fn lint(selection: &Selection<'_>) -> Summary {
 /// Runs the tests of mixed networks if a format has changed since they last passed.
 fn mixed_networks(nextest: &Nextest<'_>, root: Option<Privilege>, summary: &mut Summary) {
     const STEP: &str = "mixed networks";
-    let Some(fingerprint) = Fingerprint::untested() else { return };
+    let Some(fingerprint) = formats::untested() else { return };
     println!("\nA format may have changed: testing networks with the oldest supported version.");
     if let Err(failure) = formats::build_oldest() {
         return summary.fail(STEP, &failure);

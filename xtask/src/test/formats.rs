@@ -1,11 +1,10 @@
 //! Prepares the tests of mixed networks: builds the oldest supported version, and notices changes of the code that
 //! defines formats, after which these tests must run.
 
-use std::fs;
-use std::hash::{DefaultHasher, Hasher};
 use std::process::Command;
 
-use crate::process::{Failure, cargo, checkout, output, run};
+use super::fingerprint::Fingerprint;
+use crate::process::{Failure, cargo, checkout, run};
 
 /// The test program whose long tests run the oldest supported version.
 pub(super) const PROGRAM: &str = "compatibility";
@@ -56,58 +55,29 @@ pub(super) fn build_oldest() -> Result<(), Failure> {
     run(cargo(["build", "--locked", "--workspace", "--bins", "--target-dir", "target"]).current_dir(folder))
 }
 
-/// A hash of all source files that define a format.
-pub(super) struct Fingerprint(String);
-
-impl Fingerprint {
-    /// Returns the fingerprint of the working tree if the tests of mixed networks have not passed with it. Outside a
-    /// git checkout, there is neither a change nor an old version, so this returns `None`.
-    pub(super) fn untested() -> Option<Self> {
-        let arguments = ["ls-files", "--cached", "--others", "--exclude-standard", "*.rs"];
-        let listed = output(Command::new("git").current_dir(checkout()).args(arguments))?;
-        let read = |path| Some((path, fs::read_to_string(checkout().join(path)).ok()?));
-        let current = Self::of(listed.lines().filter_map(read).collect());
-        let tested = fs::read_to_string(checkout().join(TESTED)).unwrap_or_default();
-        (tested != current.0).then_some(current)
-    }
-
-    /// Records that the tests have passed.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
-    pub(super) fn save(&self) -> Result<(), Failure> {
-        println!("mixed networks work with the changed formats: commit {TESTED}");
-        let written = fs::write(checkout().join(TESTED), &self.0);
-        written.map_err(|error| Failure::Failed(format!("cannot write {TESTED}: {error}")))
-    }
-
-    /// `files` are paths with their contents. Another Rust version may hash differently, which only costs a run.
-    fn of(mut files: Vec<(&str, String)>) -> Self {
-        files.retain(|(path, text)| defines_format(path, text));
-        files.sort();
-        let mut hasher = DefaultHasher::new();
-        for (_, text) in &files {
-            let code = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
-            code.for_each(|line| hasher.write(line.as_bytes()));
-        }
-        Self(format!("{:016x}\n", hasher.finish()))
-    }
+/// Returns the fingerprint of the files that define formats, if the tests of mixed networks have not passed with it.
+pub(super) fn untested() -> Option<Fingerprint> {
+    Fingerprint::untested(TESTED, defines_format)
 }
 
 fn defines_format(path: &str, text: &str) -> bool {
     let is_handwritten = HANDWRITTEN.iter().any(|prefix| path.starts_with(prefix));
     let is_derived = READERS.iter().any(|name| text.contains(name));
-    (is_handwritten || is_derived) && !path.contains("tests") && !path.starts_with("xtask/")
+    (is_handwritten || is_derived)
+        && path.ends_with(".rs")
+        && !path.contains("tests")
+        && !path.starts_with("xtask/")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test::fingerprint;
 
     #[test]
     fn only_the_code_of_formats_changes_the_fingerprint() {
-        let matters =
-            |path, text: &str| Fingerprint::of(vec![(path, text.into())]).0 != Fingerprint::of(vec![]).0;
+        let hash = |files| fingerprint::hash(files, defines_format);
+        let matters = |path, text: &str| hash(vec![(path, text.into())]) != hash(vec![]);
         assert!(matters("wire/src/invite.rs", "const LENGTH: usize = 1;"));
         assert!(matters("addons/work/src/new.rs", "#[derive(Deserialize)] struct New;"));
         assert!(matters("addons/share/src/location.rs", "const TAG: u8 = 1;"));

@@ -27,10 +27,15 @@ const GROUPS: [(&str, Group); 7] = [
 /// The groups that run if none is named: all tests of the VPN.
 const VPN: [Group; 3] = [Group::Unit, Group::Sim, Group::Netns];
 
+/// Leaves out the slow tests of the add-ons that have not changed since those passed.
+const IF_CHANGED: &str = "--if-changed";
+
 /// The checks that the user has asked for.
 pub(super) struct Selection<'a> {
     pub(super) groups: Vec<Group>,
     pub(super) add_ons: Vec<&'static AddOn>,
+    /// Add-ons of which only the unit tests run, because the others have passed with the present sources.
+    pub(super) unchanged: Vec<&'static AddOn>,
     /// Arguments for nextest, such as parts of test names.
     pub(super) filters: &'a [String],
 }
@@ -41,7 +46,8 @@ impl<'a> Selection<'a> {
     /// # Errors
     /// If a name is unknown.
     pub(super) fn parse(names: &[String], filters: &'a [String]) -> Result<Self, Failure> {
-        let mut selection = Self { groups: vec![], add_ons: vec![], filters };
+        let mut selection = Self { groups: vec![], add_ons: vec![], unchanged: vec![], filters };
+        let (options, names): (Vec<_>, Vec<_>) = names.iter().partition(|word| *word == IF_CHANGED);
         if names.is_empty() {
             selection.groups.extend(VPN);
         }
@@ -58,6 +64,10 @@ impl<'a> Selection<'a> {
                     known.join(", ")
                 )));
             }
+        }
+        if !options.is_empty() {
+            (selection.add_ons, selection.unchanged) =
+                selection.add_ons.iter().partition(|add_on| add_on.untested().is_some());
         }
         Ok(selection)
     }
@@ -79,13 +89,16 @@ impl<'a> Selection<'a> {
     }
 
     pub(super) fn needs_nextest(&self) -> bool {
-        self.needs_root() || self.has(Group::Unit) || self.has(Group::Sim)
+        self.needs_root() || !self.unchanged.is_empty() || self.has(Group::Unit) || self.has(Group::Sim)
     }
 
     /// The filter of nextest for one kind of tests: `Unit`, `Sim` or `Netns`. It selects those of the VPN if that group
     /// is named, and those of the named add-ons. `None` if it would select nothing.
     pub(super) fn filter(&self, kind: Group) -> Option<String> {
         let mut owners: Vec<String> = self.add_ons.iter().map(|add_on| add_on.filter()).collect();
+        if kind == Group::Unit {
+            owners.extend(self.unchanged.iter().map(|add_on| add_on.filter()));
+        }
         if self.has(kind) {
             owners.push(add_on::vpn_filter());
         }
@@ -117,6 +130,14 @@ mod tests {
             assert_eq!(selection.filter(kind), Some(add_on::ALL[0].filter()));
         }
         assert_eq!(parse("lint").unwrap().filter(Group::Unit), None);
+    }
+
+    #[test]
+    fn an_unchanged_add_on_keeps_only_its_unit_tests() {
+        let selection =
+            Selection { groups: vec![], add_ons: vec![], unchanged: vec![&add_on::ALL[0]], filters: &[] };
+        assert_eq!(selection.filter(Group::Unit), Some(add_on::ALL[0].filter()));
+        assert_eq!([Group::Sim, Group::Netns].map(|kind| selection.filter(kind)), [None, None]);
     }
 
     #[test]
