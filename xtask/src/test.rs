@@ -77,7 +77,9 @@ fn prepare<'a>(selection: &Selection<'a>, root: Option<Privilege>) -> Result<Opt
         return install(selection, root).map(|()| None);
     }
     thread::scope(|scope| {
-        let installation = scope.spawn(|| install(selection, root));
+        // The build may take many more minutes, so a failure is also reported at once.
+        let installation =
+            scope.spawn(|| install(selection, root).inspect_err(|failure| eprintln!("xtask: {failure}")));
         nextest::build()?;
         installation.join().expect("the installation does not panic")
     })?;

@@ -242,10 +242,10 @@ fn missing<'a>(packages: &[&'a str], status: &str) -> Vec<&'a str> {
 
 /// The argument of apt-get for a package whose name may end with `*`.
 fn pattern(package: &str) -> String {
-    match package.strip_suffix('*') {
-        Some(name) => format!("?name(^{name}[0-9]+$)?architecture(native)"),
-        None => package.to_owned(),
-    }
+    let Some(name) = package.strip_suffix('*') else { return package.to_owned() };
+    // A pattern would also match the packages of a second architecture, such as i386.
+    let architecture = output(Command::new("dpkg").arg("--print-architecture")).unwrap_or_default();
+    format!("?name(^{name}[0-9]+$)?architecture({})", architecture.trim())
 }
 
 /// The completely downloaded file of a package.
