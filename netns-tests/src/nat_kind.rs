@@ -1,7 +1,7 @@
 //! The kinds of routers, each defined by a file of nftables rules in `rules/`.
 //!
 //! In these files, `$W` is the router's WAN address, `$L` the prefix of its LAN, `$SEQUENCE` the port list of a
-//! sequential NAT, and `300s` the lifetime of idle mappings.
+//! sequential NAT, `$SCATTERED` that of a NAT that hashes, and `300s` the lifetime of idle mappings.
 
 use std::net::Ipv4Addr;
 
@@ -85,12 +85,14 @@ impl NatKind {
 
     /// The rules for a router with this WAN address and LAN, whose idle mappings live for `lifetime_s` seconds.
     pub(crate) fn rules(self, wan: Ipv4Addr, lan: &str, lifetime_s: u32) -> String {
-        let sequence: Vec<String> = (0..SEQUENCE).map(|n| format!("{n} : {}", SEQUENCE_FIRST + n)).collect();
+        let sequence = (0..SEQUENCE).map(|n| SEQUENCE_FIRST + n);
+        let scattered = (0..SCATTERED).map(|n| SCATTERED_FIRST + 2 * n);
         self.file()
             .1
             .replace("$W", &wan.to_string())
             .replace("$L", lan)
-            .replace("$SEQUENCE", &sequence.join(", "))
+            .replace("$SEQUENCE", &port_map(sequence))
+            .replace("$SCATTERED", &port_map(scattered))
             .replace("timeout 300s", &format!("timeout {lifetime_s}s"))
     }
 
@@ -123,10 +125,19 @@ impl NatKind {
     }
 }
 
-/// Number of ports of a sequential NAT, starting at [`SEQUENCE_FIRST`]. The rules list each port, because nft passes
-/// the result of `numgen … offset` to NAT in host byte order, so that consecutive ports would differ by 256.
+/// The elements of a map from 0, 1, 2 and so on to ports. NAT cannot take the result of `numgen` or `jhash` directly:
+/// nft 1.0 passes it in the wrong byte order, and nft 1.1 refuses it.
+fn port_map(ports: impl Iterator<Item = u32>) -> String {
+    let elements: Vec<String> = ports.enumerate().map(|(key, port)| format!("{key} : {port}")).collect();
+    elements.join(", ")
+}
+
+/// Number of ports of a sequential NAT, starting at [`SEQUENCE_FIRST`].
 const SEQUENCE: u32 = 4096;
 const SEQUENCE_FIRST: u32 = 20_000;
+/// Number of ports of a NAT that hashes: every second one, starting at [`SCATTERED_FIRST`].
+const SCATTERED: u32 = 30_000;
+const SCATTERED_FIRST: u32 = 2_000;
 
 /// The IPv6 rules of a home router.
 pub(crate) const IPV6_FIREWALL: &str = include_str!("../rules/ipv6_firewall.nft");

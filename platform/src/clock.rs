@@ -39,9 +39,8 @@ mod tests {
         assert!(s >= ms / 1000 && s - ms / 1000 <= 1, "the clocks must agree: {ms} ms and {s} s");
         assert!(s > 1_700_000_000, "the machine's clock must be set, but shows {s}");
         assert!(now() >= before);
-        assert!(
-            suspended() <= suspended() + Duration::from_millis(1),
-            "the suspended time must not decrease"
-        );
+        // A thread that loses the processor between its two reads gets too large a value.
+        let least = || (0..10).map(|_| suspended()).min().unwrap();
+        assert!(least() <= least() + Duration::from_millis(1), "the suspended time must not decrease");
     }
 }
