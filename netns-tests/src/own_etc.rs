@@ -12,7 +12,7 @@ const SCRIPT: &str = r#"mount --bind "$0" /etc && mount -t tmpfs none /run && ex
 pub struct OwnEtc(PathBuf);
 
 impl OwnEtc {
-    /// Creates an `/etc` with this resolv.conf and the host's nsswitch.conf. From now on, the machine's daemons may
+    /// Creates an `/etc` with this resolv.conf and the host's nsswitch.conf and users. From now on, the machine's daemons may
     /// change resolver settings, so they must be launched under [`OwnEtc::wrap`].
     ///
     /// # Panics
@@ -22,7 +22,9 @@ impl OwnEtc {
         let folder = machine.folder().join("etc");
         fs::create_dir(&folder).expect("the test's folder must be writable");
         fs::write(folder.join("resolv.conf"), resolv_conf).expect("the test's folder must be writable");
-        fs::copy("/etc/nsswitch.conf", folder.join("nsswitch.conf")).expect("every Debian has one");
+        for file in ["nsswitch.conf", "passwd"] {
+            fs::copy(format!("/etc/{file}"), folder.join(file)).expect("every Debian has one");
+        }
         machine.configure_resolver("");
         Self(folder)
     }

@@ -9,6 +9,7 @@ use crate::{Done, Machine};
 const SETTINGS: &str = r#"[containers]
 default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
 http_proxy = false
+pids_limit = 0
 [engine]
 cgroup_manager = "cgroupfs"
 runtime = "runc"

@@ -101,6 +101,8 @@ impl World {
         fs::write(system.path("etc/hosts"), hosts).expect("the system is writable");
         // systemd-nspawn makes /proc/sys read-only if it uses an existing network namespace.
         system.shell("mount -o remount,bind,rw /proc/sys");
+        // Debian 13 sets this at boot, so that users may ping.
+        system.shell("echo 0 65535 >/proc/sys/net/ipv4/ping_group_range");
         if machine.name() != "phone" {
             system.put(&build("hopmesh"), "home/ada/hopmesh_test.deb");
             if self.package == Package::Installed {

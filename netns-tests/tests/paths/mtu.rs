@@ -75,10 +75,9 @@ fn assert_kernel_learns_mtu(from: &Machine, to: IpAddr, mtu: u64) {
     assert_eq!(fits.code, Some(0), "{}", fits.stdout);
     let longer = ping(mtu + 1);
     let said = format!("{}{}", longer.stdout, longer.stderr);
-    assert!(
-        longer.code != Some(0) && said.contains(&format!("mtu={mtu}")) || said.contains("mtu: "),
-        "{said}"
-    );
+    // The ping of Debian 13 no longer prints the MTU of a local error.
+    let reasons = [format!("mtu={mtu}"), "mtu: ".to_owned(), "sendmsg: Message too long".to_owned()];
+    assert!(longer.code != Some(0) && reasons.iter().any(|reason| said.contains(reason)), "{said}");
 }
 
 #[test]

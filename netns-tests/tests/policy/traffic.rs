@@ -8,9 +8,7 @@ use std::net::{IpAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use netns_tests::{
-    DEADLINE, Guest, Lab, Machine, Process, Python, hashed_transfer, iperf_server, wait_until,
-};
+use netns_tests::{DEADLINE, Guest, Lab, Machine, Process, Python, hashed_transfer, wait_until};
 use serde_json::Value;
 
 const PAGE: &str = include_str!("../../../docs/guide/policy.md");
@@ -188,6 +186,11 @@ fn a_service_proxy_decides_for_its_target() {
     }
 }
 
+/// Sends 20 Mbit/s to port 5201 until the connection fails. The iperf3 of Debian 13 would hang after a reset.
+const UPLOAD: &str = "import socket, sys, time
+s = socket.create_connection((sys.argv[1], 5201))
+while True: s.sendall(bytes(500_000)); print('sent'); time.sleep(0.2)";
+
 #[test]
 fn a_change_ends_only_the_connections_that_it_forbids() {
     let lab = Lab::new();
@@ -196,22 +199,23 @@ fn a_change_ends_only_the_connections_that_it_forbids() {
     let mut client = a.enter(|| TcpStream::connect((up.v6, 22))).unwrap();
     let (mut server, _) = listener.accept().unwrap();
     [&client, &server].iter().for_each(|stream| stream.set_read_timeout(Some(DEADLINE)).unwrap());
-    let _server = iperf_server(&b, up.v4.into());
-    let mut iperf =
-        a.start(&["iperf3", "-c", &up.v4.to_string(), "-t", "600", "-b", "20M", "-i", "0.2", "--forceflush"]);
+    let sink = b.enter(|| TcpListener::bind((up.v4, 5201))).unwrap();
+    let mut upload = a.start(&["python3", "-u", "-c", UPLOAD, &up.v4.to_string()]);
+    let (mut received, _) = sink.accept().unwrap();
+    std::thread::spawn(move || std::io::copy(&mut received, &mut std::io::sink()));
     for ports in ["tcp/22,5201", "tcp", "tcp/22,5000-6000"] {
         set(&a, "access.toml", &deny_except(&[("node:a", &format!("node:b {ports}"))]), &[&b]);
-        let reports = |text: &str| text.matches("Mbits/sec").count();
-        let before = reports(&iperf.stdout());
+        let reports = |text: &str| text.matches("sent").count();
+        let before = reports(&upload.stdout());
         assert!(
-            iperf.wait_stdout(DEADLINE, |text| (reports(text) > before + 2).then_some(())).is_some()
-                && iperf.runs()
+            upload.wait_stdout(DEADLINE, |text| (reports(text) > before + 2).then_some(())).is_some()
+                && upload.runs()
         );
     }
     assert!([&a, &b].iter().all(|node| node.status()["drops"]["policy:access.toml"].is_null()));
     set(&a, "access.toml", &deny_except(&[("node:a", "node:b tcp/22,32768-65535")]), &[&b]);
     // Without a reset, TCP would retransmit for a quarter of an hour.
-    assert_ne!(iperf.done(DEADLINE).code, Some(0));
+    assert_ne!(upload.done(DEADLINE).code, Some(0));
     hashed_transfer(&a, &b, up.v4.into(), 1 << 22);
     server.write_all(b"x").unwrap();
     client.read_exact(&mut [0]).unwrap();
