@@ -14,8 +14,8 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-/// Timeout for everything, on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for everything, on a busy machine. The miniupnpd of Debian 13 extends a lease of PCP to at least 120 s.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 /// The port of the data socket.
 pub(crate) const PORT: u16 = 41_000;
 /// The router's external address. It is not a documentation address, because miniupnpd does not map ports for those.
