@@ -34,8 +34,11 @@ impl Drop for Dnsmasq {
 /// Starts NetworkManager on a machine whose network has a DNS server.
 pub(crate) async fn start_network_manager(dns: &str) -> (Daemon, Dnsmasq, Daemon) {
     add_user("dnsmasq");
-    let settings =
-        format!("[main]\nplugins=keyfile\ndns={dns}\nrc-manager=symlink\nsystemd-resolved=false\n");
+    // eth0 has its address already. Without `[device]`, version 1.52 would leave it alone and ignore our connection.
+    let settings = format!(
+        "[main]\nplugins=keyfile\ndns={dns}\nrc-manager=symlink\nsystemd-resolved=false\n\
+        [device]\nmatch-device=interface-name:eth0\nkeep-configuration=no\n"
+    );
     fs::write("/etc/NetworkManager/NetworkManager.conf", settings).unwrap();
     let connection = format!(
         "[connection]\nid=eth0\ntype=ethernet\ninterface-name=eth0\n[ipv4]\nmethod=manual\naddress1={THEIRS}/24\ndns={THEIRS};\ndns-search=lan;\n[ipv6]\nmethod=disabled\n"
