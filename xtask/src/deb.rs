@@ -37,7 +37,7 @@ pub(crate) struct Build {
     date: String,
 }
 
-/// Builds the named packages, or all, and prints their paths. `--profile release` gives smaller programs.
+/// Builds the named packages, or all, and prints their paths. `--profile release` gives smaller, faster programs.
 /// `--binary FILE` uses an existing `hopmesh` and the programs beside it. `--output FOLDER` replaces `target/package`.
 ///
 /// # Errors
