@@ -61,7 +61,7 @@ reasons! {
     SlowPathFull = "slow_path_full",
     /// Too many handshakes.
     HandshakeFlood = "handshake_flood",
-    /// A handshake message that arrived before, or whose contents are invalid.
+    /// A handshake message that arrived before or too late, or whose contents are invalid.
     Handshake = "handshake",
     /// An invalid credential.
     Credential = "credential",

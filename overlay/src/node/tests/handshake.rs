@@ -102,6 +102,20 @@ fn a_replayed_initiation_gets_no_answer_and_changes_nothing() {
 }
 
 #[test]
+fn a_late_response_does_not_count_as_a_lost_packet() {
+    let mut lab = restarted_b();
+    lab.run(SECOND);
+    let late = lab.sent.iter().find(|flight| is_response(flight)).unwrap().clone();
+    let count = |lab: &Lab, reason| lab.drops(0, reason) + lab.drops(1, reason);
+    let [handshakes, lost] = [DropReason::Handshake, DropReason::NoSession].map(|reason| count(&lab, reason));
+
+    lab.arrive(&late);
+
+    assert_eq!(count(&lab, DropReason::Handshake), handshakes + 1);
+    assert_eq!(count(&lab, DropReason::NoSession), lost);
+}
+
+#[test]
 fn a_tampered_response_leaves_the_attempt_alive() {
     let mut lab = restarted_b();
     let caught = Rc::new(RefCell::new(vec![]));

@@ -286,23 +286,24 @@ fn has_hop_to_nat(node: &NodeId, link_states: &mut LinkStates, peers: &Peers, no
     may_translate && (link_states.route_to(node, peers, now).is_some() || !peers.links().is_empty())
 }
 
-/// Finds and removes the initiation that a response answers.
+/// Finds and removes the initiation that a response answers. If both ends initiate at once, one response comes too
+/// late. That loses no packet, so it must not count as [`DropReason::NoSession`].
 pub(crate) fn read_response(
     response: &Response<'_>,
     remote: Remote,
     sessions: &mut SessionTable,
     transport: &mut Transport,
 ) -> Result<Answered, DropReason> {
-    let node = sessions.indices.attempt(response.receiver).ok_or(DropReason::NoSession)?;
+    let node = sessions.indices.attempt(response.receiver).ok_or(DropReason::Handshake)?;
     if !transport.circuits.is_end_of(&node, remote) {
         return Err(DropReason::NoCircuit);
     }
-    let peer = transport.peers.get_mut(&node).ok_or(DropReason::NoSession)?;
+    let peer = transport.peers.get_mut(&node).ok_or(DropReason::Handshake)?;
     let mine = |attempt: &SentInitiation| attempt.local_index == response.receiver;
-    let place = peer.attempts.iter().position(mine).ok_or(DropReason::NoSession)?;
+    let place = peer.attempts.iter().position(mine).ok_or(DropReason::Handshake)?;
     let (payload, is_post_quantum) =
         peer.attempts[place].read_response(response.noise).map_err(|_| DropReason::Handshake)?;
-    let attempt = peer.attempts.remove(place).ok_or(DropReason::NoSession)?;
+    let attempt = peer.attempts.remove(place).ok_or(DropReason::Handshake)?;
     // The responder keeps only its latest session. If it has also answered a later attempt, we must finish that one
     // too.
     peer.attempts.drain(..place).for_each(|earlier| sessions.indices.free(earlier.local_index));
@@ -327,7 +328,7 @@ pub(crate) fn handle_cookie_reply(
     now: Instant,
 ) {
     let peer = sessions.indices.attempt(reply.receiver).and_then(|node| transport.peers.get_mut(&node));
-    let Some(peer) = peer else { return transport.count_drop(DropReason::NoSession) };
+    let Some(peer) = peer else { return transport.count_drop(DropReason::Handshake) };
     // Answer only addresses that we have sent to, and only a few times. Otherwise forged sources could make us
     // flood a third party.
     let asked = peer.paths.targets().contains(&remote);
