@@ -14,7 +14,6 @@ mod links;
 mod ranges;
 mod renames;
 mod retries;
-mod routers;
 mod samples;
 mod sources;
 
