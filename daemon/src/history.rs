@@ -47,7 +47,8 @@ struct Sample {
 /// Reads the counters of all peers, and of this node's guests.
 pub(crate) fn read(driver: &Driver, now: Instant) -> Readings {
     // A machine with new keys has the address of its former self.
-    let peers = driver.node.view(now).peers.into_iter().filter(|peer| peer.state != PeerState::Revoked);
+    let peers =
+        driver.node.status().view(now).peers.into_iter().filter(|peer| peer.state != PeerState::Revoked);
     let peers = peers.filter_map(|peer| {
         let round_trip = peer.round_trip.filter(|_| peer.state == PeerState::Connected);
         let reading = Reading { rx_bytes: peer.rx_bytes, tx_bytes: peer.tx_bytes, round_trip };

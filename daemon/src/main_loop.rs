@@ -118,7 +118,7 @@ pub(crate) async fn run(
 impl Daemon {
     fn new(mut driver: Driver, file: ConfigFile, add_ons: AddOns, jobs: &mpsc::Sender<Job>) -> Self {
         if rego::IS_SUPPORTED {
-            driver.node.handle_rego_support(clock::now());
+            driver.node.access_mut().handle_rego_support(clock::now());
         }
         Self {
             vwires: Vwires::new(driver.vwire_devices()),
@@ -157,7 +157,7 @@ impl Daemon {
                 self.driver.read_wall_clock();
                 job(self);
             }
-            Some(Ok((results, request))) = self.rego.join_next() => self.driver.node.handle_rego(&request, results),
+            Some(Ok((results, request))) = self.rego.join_next() => self.driver.node.access_mut().handle_rego(&request, results),
             () = self.supervisor.next_heartbeat() => self.supervisor.send_heartbeat(&self.driver.node),
             () = sleep_until(deadline) => {}
             () = sleep_until(Some(self.history.deadline())) => {
@@ -191,7 +191,7 @@ impl Daemon {
             }
         }
         self.renaming.review(&self.driver.node);
-        if let Some(request) = self.driver.node.poll_rego() {
+        if let Some(request) = self.driver.node.access_mut().poll_rego() {
             self.rego.spawn(async { (rego::evaluate(&request).await, request) });
         }
     }

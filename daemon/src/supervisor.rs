@@ -43,7 +43,7 @@ impl Supervisor {
 
 /// The node's state in one line: its name and address, the number of connected peers, and whether there are problems.
 fn state(node: &Node) -> String {
-    let view = node.view(clock::now());
+    let view = node.status().view(clock::now());
     let connected = view.peers.iter().filter(|peer| peer.state == PeerState::Connected).count();
     let known = view.peers.iter().filter(|peer| peer.state != PeerState::Revoked).count();
     let name = &view.own.name;

@@ -97,22 +97,22 @@ pub(crate) async fn scrape(thread: &ControlThread) -> Result<String, Status> {
 fn render(daemon: &Daemon) -> String {
     let Daemon { driver, telemetry, vwires, .. } = daemon;
     let now = clock::now();
-    let view = driver.node.view(now);
+    let view = driver.node.status().view(now);
     let report = driver.report();
     let proxy = driver.services.proxy();
     let (connections, clients) = proxy.taken();
     metrics::render(&Observed {
         view: &view,
         drops: &driver.node.drops(),
-        sent: driver.node.sent(),
-        handshakes: driver.node.handshakes(),
+        sent: driver.node.peering().sent(),
+        handshakes: driver.node.peering().handshakes(),
         events: &telemetry.events,
         dns: report.dns_counters,
         proxied_services: proxy.views().count(),
         proxied_connections: connections + clients,
         proxy: proxy.counters(),
         wires: vwires.counts(),
-        services: driver.node.zone().services.len(),
+        services: driver.node.naming().zone().services.len(),
         problems: view.problems.len()
             + daemon.problems(&view).len()
             + daemon.driver.firewall().map_or(0, |it| it.problems.len()),

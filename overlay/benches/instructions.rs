@@ -126,9 +126,9 @@ fn pair_with(rules: Option<u16>) -> Pair {
     let rules: String =
         all.map(|ports| format!("[[allow]]\nfrom = 'node:a'\nto = 'node:b {ports}'\n")).collect();
     let files = [(policy::files::RULES.to_owned(), format!("default = 'deny'\n{rules}"))].into();
-    pair.nodes[0].set_policy(&files, vec![], pair.now).expect("the founder is an admin");
+    pair.nodes[0].access_mut().set_policy(&files, vec![], pair.now).expect("the founder is an admin");
     pair.connect();
-    assert!(!pair.nodes[1].policy().document.allows_all());
+    assert!(!pair.nodes[1].access().policy().document.allows_all());
     pair
 }
 

@@ -66,7 +66,7 @@ impl Pair {
             candidates: remote(0).candidate().into_iter().collect(),
         };
         let mut nodes = memberships.map(|(identity, network)| node(identity, network, suite, now));
-        nodes[1].learn_contact(&founder, nat::Source::Invite, now);
+        nodes[1].peering_mut().learn_contact(&founder, nat::Source::Invite, now);
         let tables = nodes.each_mut().map(Node::snapshot);
         Self { nodes, tables, now }
     }
@@ -87,7 +87,12 @@ impl Pair {
         let mut pair = Self::strangers(suite);
         pair.connect();
         assert!(
-            (0..2).all(|at| pair.nodes[at].view(pair.now).peers.iter().all(|peer| peer.remote.is_some()))
+            (0..2).all(|at| pair.nodes[at]
+                .status()
+                .view(pair.now)
+                .peers
+                .iter()
+                .all(|peer| peer.remote.is_some()))
         );
         pair
     }

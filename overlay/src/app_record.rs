@@ -84,7 +84,7 @@ impl AppRecords {
         &records[..records.partition_point(|record| record.name() == name.as_str())]
     }
 
-    /// Whether all existing records with this name are here. If not, [`crate::Node::find_record`] fetches them.
+    /// Whether all existing records with this name are here. If not, [`crate::DirectoryCommands::find_record`] fetches them.
     #[must_use]
     pub fn is_complete_for(&self, name: &AppRecordName) -> bool {
         self.known.covers(ShardKey::of_name(name.as_str())) || self.found.contains(name)

@@ -51,7 +51,7 @@ pub enum Outbound {
     /// The peer at this position owns the destination, but has no session or has used up its exit budget. Pass the
     /// packet to the Node, see [`whole_packets`].
     Stage(usize),
-    /// A broadcast or multicast packet. Pass it to [`crate::Node::handle_broadcast`], see [`whole_packets`].
+    /// A broadcast or multicast packet. Pass it to [`crate::BroadcastCommands::handle_broadcast`], see [`whole_packets`].
     Broadcast,
     /// The packet leaves through this port: see [`for_guest`] if it is a guest's.
     Deliver(Port),

@@ -46,6 +46,11 @@ pub use joiner::{JoinError, JoinOutput, Joiner, RendezvousParams};
 pub use members::{found, found_open};
 pub use nat::{Diversion, HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId, UPLINKS_MAX};
 pub use node::{
+    AccessCommands, AccessQueries, BroadcastCommands, BroadcastQueries, CertificatesCommands,
+    CertificatesQueries, ClockCommands, ClockQueries, DirectoryCommands, DirectoryQueries, NamingCommands,
+    NamingQueries, PeeringCommands, PeeringQueries, PresenceCommands, PresenceQueries, StatusQueries,
+};
+pub use node::{
     AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, Consent, DhtEvent, DhtRequest,
     DhtState, DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, Exposure, HeldView, HopParams,
     HostAddresses, HostNetworks, HostRoutes, InviteRequest, InviteState, InviteView, Ipv6View, MachinePolicy,

@@ -1,106 +1,74 @@
 //! The Node: one state machine that makes every decision except what to do with a single packet.
 //!
 //! ```text
-//! new(params, now)                  handle_slow         input that a worker could not decide
-//!                                   handle_packet       a packet for a peer without a session
-//! poll_output(now) ─▶ Output        handle_candidates   the addresses of this machine
-//!                                   handle_persisted    the result of a write
-//!                                   invite, assign, revoke, ping, leave, close   commands of the user
+//! new(params, now)                  handle_slow          input that a worker could not decide
+//!                                   handle_persisted     the result of a write
+//! poll_output(now) ─▶ Output        naming_mut().publish, peering_mut().ping, …   commands and inputs of one component
+//!                                   naming().zone, status().view, …               its queries
 //! ```
 //!
 //! Bytes, time and a seed go in; bytes and deadlines come out. The Node must never read a clock, draw entropy or do I/O.
 //!
-//! Six components own its state. They are state machines of their own, which can be tested alone: events go in, and they
-//! return what the Node must do. They never call each other, and other components can only read their state.
+//! `Node` itself only passes events between its components, in `router`. Each component is one folder with its state, its
+//! commands and its queries, so a new command adds no method to `Node`. Six of them are state machines of their own, which
+//! can be tested alone: events go in, and they return what the Node must do. They never call each other.
 //!
 //! * `peering`: sessions, and paths to other nodes. It borrows `transport`, the tables of peers and circuits.
 //! * `directory`: records, and how they spread.
 //! * `membership`: credentials, invites, revocations and network secrets.
 //! * `naming`: names, services, guests, and routes to subnets and exits.
-//! * `access`: the access policy, and the workers' filter.
-//! * `certificates`: the certificates of mesh names. `https` connects it, and has its public functions.
+//! * `access`: the access policy, the owner's inbound filter, and the workers' filters.
+//! * `certificates`: the certificates of mesh names.
 //!
-//! The modules beside them connect the components. `sessions` drives peering, `replication` the directory, `credentials`
-//! membership, `names` naming, and `policies` and `policy_reports` access. `open` does the upkeep of an open network, and
-//! `inbound` keeps the owner's filter. `control` passes on messages of peers, and `changes` new records. `clock` agrees on
-//! the date with peers, `snapshot` builds the workers' tables, and `files` writes what must survive a restart.
-//! `ephemeral` renews and ends the leases of ephemeral members, and `older_peers` avoids nodes that cannot read our
-//! credential.
-//! `log` writes this admin's entries of the event log, and `endpoints` publishes and reads DNS names and URLs.
-//! `broadcast` chooses the peers that get a broadcast.
+//! `broadcast` chooses the peers that get a broadcast, `presence` tells which machines are online, and `clock` agrees on the
+//! date with peers. `status` describes the whole Node to people, and changes nothing.
 //!
-//! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members and
-//! keys), `invites`, `services` (services, guests and routes), `vwires` and `programs` (application records and lookups); `command`
-//! contains the errors of commands. `roles` promotes and demotes, and `guest_removal` removes the guests of any host.
-//! `sightings` tells the network which machines have gone. `view`, `machines`, `presence`, `mesh`, `problem`, `diagnosis` and `whois` describe the state to people, and
-//! change nothing.
+//! The commands of membership are still methods of `Node`, in `administration`, `invites`, `roles`, `open`, `ephemeral` and
+//! `log`. `command` contains the errors of all commands.
 
 mod access;
 mod administration;
 mod broadcast;
 mod budgets;
 mod certificates;
-mod changes;
 mod clock;
 mod command;
-mod control;
-mod credentials;
-mod diagnosis;
 mod directory;
-mod dns;
-mod endpoints;
 mod ephemeral;
-mod files;
-mod guest_removal;
-mod https;
-mod inbound;
 mod invites;
 mod log;
-mod machines;
 mod membership;
-mod mesh;
-mod names;
 mod naming;
-mod older_peers;
 mod open;
 mod output;
 mod peering;
-mod policies;
-mod policy_reports;
 mod presence;
-mod problem;
-mod programs;
-mod replication;
-mod reservations;
 mod roles;
-mod services;
-mod sessions;
-mod sightings;
-mod snapshot;
-mod underlay;
-mod view;
-mod vwires;
-mod whois;
+mod router;
+mod status;
 
+pub use access::Exposure;
+pub use access::MachinePolicy;
+pub use access::{AccessCommands, AccessQueries};
 pub use access::{PolicyView, RegoRequest, add_service};
 pub(crate) use broadcast::{BROADCAST_FILE, BROADCAST_ON};
+pub use broadcast::{BroadcastCommands, BroadcastQueries};
 pub use certificates::{Certificate, CertificateError, SavedCertificates};
+pub use certificates::{CertificatesCommands, CertificatesQueries};
 pub(crate) use clock::ClockReading;
+pub use clock::{ClockCommands, ClockQueries};
 pub use command::{CommandError, InviteRequest, Selected};
-pub use diagnosis::{
-    AnchorView, DhtView, Ipv6View, Netcheck, Observed, PathView, PortMappingView, Reach, Why, WhyAttempt,
-    describe_nat,
-};
 pub use directory::AppRecordError;
-pub use guest_removal::GuestRevocation;
-pub use inbound::Exposure;
+pub use directory::{DirectoryCommands, DirectoryQueries};
 pub use invites::{InviteState, InviteView};
-pub use machines::{MachineDetails, MachineView};
-pub use mesh::{MeshNode, MeshView};
+pub use naming::GuestRevocation;
+pub use naming::WhoIs;
+pub use naming::WorkloadHead;
 pub use naming::{
     Consent, ExitParams, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes, NameStatus,
     PublishError, RouteRefusal, RouteState, RouteView, RouterView,
 };
+pub use naming::{NamingCommands, NamingQueries};
 pub use open::AdmissionView;
 pub use output::{Event, Output, WaitReason};
 pub use peering::{
@@ -108,12 +76,18 @@ pub use peering::{
     ShapingView,
 };
 pub(crate) use peering::{CircuitSearch, DhtPings, KeepReason, PeerShaping, Punching};
-pub use policy_reports::MachinePolicy;
+pub use peering::{PeeringCommands, PeeringQueries};
 pub use presence::Presence;
-pub use reservations::WorkloadHead;
+pub use presence::{MachineDetails, MachineView};
+pub use presence::{PresenceCommands, PresenceQueries};
 pub use roles::RoleChange;
-pub use view::{HeldView, PeerView, View};
-pub use whois::WhoIs;
+pub use status::StatusQueries;
+pub use status::{
+    AnchorView, DhtView, Ipv6View, Netcheck, Observed, PathView, PortMappingView, Reach, Why, WhyAttempt,
+    describe_nat,
+};
+pub use status::{HeldView, PeerView, View};
+pub use status::{MeshNode, MeshView};
 
 use crate::app_record::OwnAppRecord;
 use crate::drops::Drops;
@@ -121,19 +95,17 @@ use crate::fastpath::SlowInput;
 use crate::guest::Guest;
 use crate::identity::Identity;
 use crate::random::Random;
-use crate::sent::{Handshakes, TrafficStats};
 use crate::service::PublishedService;
 use crate::state::{Contact, IssuedInvite, LastSeen, Leases, Network};
 use access::Access;
 use clock::Clock;
 use directory::Directory;
-use files::StateFiles;
 use membership::Membership;
 use naming::Naming;
 use nat::{Remote, Source};
 use peering::{Peering, Transport};
 use registry::Zone;
-use snapshot::TableState;
+use router::{StateFiles, TableState};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -204,19 +176,13 @@ pub struct Node {
     membership: Membership,
     naming: Naming,
     access: Access,
-    /// `None` until [`Node::start_certificates`].
+    /// `None` until [`crate::CertificatesCommands::start_certificates`].
     certificates: Option<certificates::Certificates>,
-    inbound: inbound::InboundState,
     broadcasts: broadcast::Broadcasts,
-    workloads: reservations::Workloads,
     sweep: open::Sweep,
     /// The ephemeral invites whose number of machines is in the log.
     counted_invites: BTreeSet<InviteId>,
-    sightings: sightings::Sightings,
-    /// `None` until the caller has set it.
-    machine_report: Option<wire::record::MachineReport>,
-    /// `None` until the caller has set them.
-    own_endpoints: Option<Vec<wire::Endpoint>>,
+    sightings: presence::Sightings,
 }
 
 impl Node {
@@ -251,19 +217,15 @@ impl Node {
             directory,
             access: Access::new(open::required_policy(&params.network), params.revisions.highest(), now),
             certificates: None,
-            inbound: inbound::InboundState::new(now),
             broadcasts: broadcast::Broadcasts::default(),
-            workloads: reservations::Workloads::default(),
             sweep: open::Sweep::default(),
             counted_invites: BTreeSet::new(),
-            sightings: sightings::Sightings::new(&params.last_seen),
-            machine_report: None,
-            own_endpoints: None,
+            sightings: presence::Sightings::new(&params.last_seen),
             membership: Membership::new(params.network, params.invites, now),
             naming: Naming::new(zone, params.published_services, params.guests, params.exit, now),
             identity: params.identity,
         };
-        node.handle_host_networks(HostNetworks::default(), None);
+        node.naming_mut().handle_host_networks(HostNetworks::default(), None);
         node.restore(params.records, params.leases, &params.contacts, now);
         node
     }
@@ -288,7 +250,7 @@ impl Node {
         self.restore_issued(now);
         self.with_directory(|directory, context| directory.restore_leases(leases, context, now), now);
         for contact in contacts {
-            self.learn_contact(contact, Source::Remembered, now);
+            self.peering_mut().learn_contact(contact, Source::Remembered, now);
         }
         self.remove_ended_ephemerals(now);
         self.announce(now);
@@ -300,7 +262,7 @@ impl Node {
         // Callers may read the zone before the first poll. The next one is due without a pause.
         self.with_naming(|naming, context| naming.make_zone(context, known, unix_s), now);
         self.run_access(now);
-        self.report_policy(now);
+        self.access_mut().report_policy(now);
         self.start_open_network(now);
         for output in std::mem::take(&mut self.outputs) {
             // The caller starts with the current state, but changes must still reach the disk.
@@ -355,12 +317,6 @@ impl Node {
         self.drops.clone()
     }
 
-    /// Traffic that this node has sent on its own account, by kind.
-    #[must_use]
-    pub fn sent(&self) -> &TrafficStats {
-        self.transport.sent()
-    }
-
     /// Applies changed settings: the age at which sessions are rekeyed, the limits for relaying, and those for exit
     /// traffic.
     pub fn handle_settings(&mut self, rekey_after: Duration, hop: HopParams, exit: ExitParams, now: Instant) {
@@ -369,17 +325,6 @@ impl Node {
             self.peering.link_states.handle_change(&mut self.transport.peers, now);
         }
         self.naming.handle_exit_params(exit);
-    }
-
-    /// Applies the settings of shaping, which is off until then. The caller must run a [`crate::fastpath::Shaper`].
-    pub fn handle_shaping(&mut self, params: ShapingParams) {
-        self.peering.shaping.replace(params, &mut self.transport.peers);
-    }
-
-    /// Number of handshakes that led to a session, including rekeys.
-    #[must_use]
-    pub fn handshakes(&self) -> Handshakes {
-        self.peering.sessions.counts
     }
 
     /// Returns the next action. Call it after each input, or batch of inputs, until it returns [`Output::Wait`].
@@ -413,8 +358,8 @@ impl Node {
         self.run_naming(now);
         self.run_access(now);
         self.run_certificates(now);
-        self.inbound.age_flows(now);
-        self.send_broadcasts(now);
+        self.access.inbound.age_flows(now);
+        self.broadcast_mut().send_broadcasts(now);
         self.write_files(now, now);
     }
 
@@ -430,11 +375,108 @@ impl Node {
                 self.certificates.as_ref().map(|certificates| certificates.next_round),
                 WaitReason::Certificates,
             ),
-            self.inbound.filter.as_ref().map(|_| (self.inbound.next_aging, WaitReason::Policy)),
+            self.access.inbound.filter.as_ref().map(|_| (self.access.inbound.next_aging, WaitReason::Policy)),
             due(self.files.due.values().min().copied(), WaitReason::Persist),
         ];
         let next = deadlines.into_iter().flatten().min_by_key(|(at, _)| *at);
         next.expect("the review of credentials is always due at some time")
+    }
+}
+
+/// The components. A command borrows the whole Node, so that its effects reach the other components before it returns.
+impl Node {
+    /// Sessions, paths, and the ways to find peers.
+    #[must_use]
+    pub fn peering(&self) -> PeeringQueries<'_> {
+        PeeringQueries { node: self }
+    }
+
+    /// Like [`Node::peering`], for changes.
+    pub fn peering_mut(&mut self) -> PeeringCommands<'_> {
+        PeeringCommands { node: self }
+    }
+
+    /// Application records, and lookups of names.
+    #[must_use]
+    pub fn directory(&self) -> DirectoryQueries<'_> {
+        DirectoryQueries { node: self }
+    }
+
+    /// Like [`Node::directory`], for changes.
+    pub fn directory_mut(&mut self) -> DirectoryCommands<'_> {
+        DirectoryCommands { node: self }
+    }
+
+    /// Services, guests, routes and exits.
+    #[must_use]
+    pub fn naming(&self) -> NamingQueries<'_> {
+        NamingQueries { node: self }
+    }
+
+    /// Like [`Node::naming`], for changes.
+    pub fn naming_mut(&mut self) -> NamingCommands<'_> {
+        NamingCommands { node: self }
+    }
+
+    /// The access policy, and the inbound filter.
+    #[must_use]
+    pub fn access(&self) -> AccessQueries<'_> {
+        AccessQueries { node: self }
+    }
+
+    /// Like [`Node::access`], for changes.
+    pub fn access_mut(&mut self) -> AccessCommands<'_> {
+        AccessCommands { node: self }
+    }
+
+    /// The certificates of mesh names.
+    #[must_use]
+    pub fn certificates(&self) -> CertificatesQueries<'_> {
+        CertificatesQueries { node: self }
+    }
+
+    /// Like [`Node::certificates`], for changes.
+    pub fn certificates_mut(&mut self) -> CertificatesCommands<'_> {
+        CertificatesCommands { node: self }
+    }
+
+    /// Broadcast and multicast.
+    #[must_use]
+    pub fn broadcast(&self) -> BroadcastQueries<'_> {
+        BroadcastQueries { node: self }
+    }
+
+    /// Like [`Node::broadcast`], for changes.
+    pub fn broadcast_mut(&mut self) -> BroadcastCommands<'_> {
+        BroadcastCommands { node: self }
+    }
+
+    /// The machines of the network, and whether they are online.
+    #[must_use]
+    pub fn presence(&self) -> PresenceQueries<'_> {
+        PresenceQueries { node: self }
+    }
+
+    /// Like [`Node::presence`], for changes.
+    pub fn presence_mut(&mut self) -> PresenceCommands<'_> {
+        PresenceCommands { node: self }
+    }
+
+    /// The wall clock.
+    #[must_use]
+    pub fn clock(&self) -> ClockQueries<'_> {
+        ClockQueries { node: self }
+    }
+
+    /// Like [`Node::clock`], for changes.
+    pub fn clock_mut(&mut self) -> ClockCommands<'_> {
+        ClockCommands { node: self }
+    }
+
+    /// The state of the whole Node, for people.
+    #[must_use]
+    pub fn status(&self) -> StatusQueries<'_> {
+        StatusQueries { node: self }
     }
 }
 

@@ -155,7 +155,7 @@ pub enum Port {
     Host,
     /// The tunnel or device of the guest at this position.
     Guest(u32),
-    /// The device of a wire, by the number from [`crate::Node::open_vwire`]. No address is behind it.
+    /// The device of a wire, by the number from [`crate::PeeringCommands::open_vwire`]. No address is behind it.
     Vwire(u32),
 }
 

@@ -99,7 +99,7 @@ impl Discovery {
         settings: &config::Settings,
         has_moved: bool,
     ) {
-        let urgency = match (node.is_isolated(), has_moved) {
+        let urgency = match (node.peering().is_isolated(), has_moved) {
             (true, true) => Urgency::Moved,
             (true, false) => Urgency::Isolated,
             (false, false) => Urgency::Connected,
@@ -108,8 +108,8 @@ impl Discovery {
         let configured =
             settings.addresses.seeds.iter().map(|host| Seed { member: None, host: host.clone() });
         let mut wanted: BTreeSet<Seed> =
-            configured.filter(|seed| node.needs_seed(self.seeds.addresses(seed))).collect();
-        for (member, host) in node.names_of_missing_peers() {
+            configured.filter(|seed| node.peering().needs_seed(self.seeds.addresses(seed))).collect();
+        for (member, host) in node.peering().names_of_missing_peers() {
             wanted.insert(Seed { member: Some(member), host });
         }
         wanted.retain(|seed| !is_mesh_name(&seed.host.host, settings, node));
@@ -136,16 +136,16 @@ impl Discovery {
     ) {
         let now = clock::now();
         match event {
-            DiscoveryEvent::ReceivedBeacon(from, bytes) => node.handle_group(&bytes, from, now),
+            DiscoveryEvent::ReceivedBeacon(from, bytes) => node.peering_mut().handle_group(&bytes, from, now),
             DiscoveryEvent::Seed(Seed { member: Some(member), .. }) => {
-                node.handle_resolved(member, &self.seeds.addresses_of_member(member), now);
+                node.peering_mut().handle_resolved(member, &self.seeds.addresses_of_member(member), now);
             }
-            DiscoveryEvent::Seed(seed) => node.handle_seed(self.seeds.addresses(&seed), now),
+            DiscoveryEvent::Seed(seed) => node.peering_mut().handle_seed(self.seeds.addresses(&seed), now),
             DiscoveryEvent::Dht(dht::Event::ForNode(event)) => {
                 if let DhtEvent::State(state) = &event {
                     self.state.clone_from(state);
                 }
-                node.handle_dht(event, now);
+                node.peering_mut().handle_dht(event, now);
             }
             DiscoveryEvent::Dht(dht::Event::Announced(_) | dht::Event::LookupEnded) => {}
         }
@@ -187,7 +187,10 @@ impl Discovery {
             is_enabled: self.dht.is_some(),
             nodes: self.state.nodes,
             is_bootstrapped: self.state.is_entered,
-            last_published: node.last_published().map(|at| clock::now().saturating_duration_since(at)),
+            last_published: node
+                .peering()
+                .last_published()
+                .map(|at| clock::now().saturating_duration_since(at)),
         }
     }
 
@@ -212,6 +215,6 @@ pub(super) fn dht_settings(
 
 /// Mesh names lead to no underlay address, and must never reach another server.
 pub(super) fn is_mesh_name(name: &str, settings: &config::Settings, node: &Node) -> bool {
-    let zone = format!(".{}", settings.dns.zone(node.zone().network.as_str()));
+    let zone = format!(".{}", settings.dns.zone(node.naming().zone().network.as_str()));
     name.trim_end_matches('.').ends_with(&zone)
 }

@@ -71,7 +71,7 @@ impl Firewall {
         }
         tracing::info!(?faults, "the routes that this machine cannot forward have changed");
         self.reported.clone_from(&faults);
-        node.handle_forwarding_faults(faults, clock::now());
+        node.naming_mut().handle_forwarding_faults(faults, clock::now());
         true
     }
 
@@ -79,9 +79,9 @@ impl Firewall {
     /// others to dial.
     pub(super) fn view(&self, node: &Node, is_advertised: bool) -> Option<FirewallView> {
         let needs = self.watch.as_ref()?.needs();
-        let has_services = node.published_services().next().is_some();
+        let has_services = node.naming().published_services().next().is_some();
         let audience = Audience {
-            is_dialled: is_advertised || node.expects_to_be_dialled(clock::now()),
+            is_dialled: is_advertised || node.peering().expects_to_be_dialled(clock::now()),
             // A public member accepts connections only to its services.
             is_server: !node.claims().roles.is_public() || has_services,
             expects_clients: has_services,

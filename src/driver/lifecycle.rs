@@ -55,7 +55,7 @@ impl Lifecycle {
 
     /// Returns true once: when the node knows the network's names, or has waited long enough for them.
     pub(super) fn becomes_ready(&mut self, node: &Node) -> bool {
-        self.ready_by.take_if(|at| clock::now() >= *at || node.is_settled()).is_some()
+        self.ready_by.take_if(|at| clock::now() >= *at || node.naming().is_settled()).is_some()
     }
 
     /// Whether the machine was suspended for at least [`SUSPENSION_MIN`] since the last call.

@@ -23,7 +23,7 @@ impl Lookups {
     }
 
     pub(super) fn handle_query(&mut self, node: &mut Node, request: LookupRequest) {
-        if self.0.len() < LOOKUPS_MAX && node.find(&request.name, clock::now()) {
+        if self.0.len() < LOOKUPS_MAX && node.directory_mut().find(&request.name, clock::now()) {
             self.0.push(request);
         } else {
             answer(request, Err("too many lookups are in progress"));

@@ -186,11 +186,11 @@ impl Driver {
     /// Configures the machine, and tells the Node how it is connected.
     async fn set_up(&mut self) -> Result<()> {
         self.host.start(&*self.underlay, &mut self.node, self.files.directory()).await?;
-        self.set_guests(&self.node.hosted_guests());
+        self.set_guests(&self.node.naming().hosted_guests());
         self.discovery.refresh_links().await;
         self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
         self.apply_host().await;
-        self.node.handle_carriers(self.discovery.carriers(), clock::now());
+        self.node.peering_mut().handle_carriers(self.discovery.carriers(), clock::now());
         self.reach.refresh_gateway().await;
         self.configure_streams().await;
         Ok(())
@@ -200,7 +200,7 @@ impl Driver {
         let settings = &self.settings.stream;
         let proxy = http_proxy::select(settings, self.files.directory());
         self.reach.configure_streams(settings, proxy, self.shared.udp.port()).await;
-        self.node.handle_stream_port(self.reach.stream_port(), clock::now());
+        self.node.peering_mut().handle_stream_port(self.reach.stream_port(), clock::now());
     }
 
     /// Waits for the next input. Cancel-safe.
@@ -252,11 +252,13 @@ impl Driver {
                 ToNode::Stun(from, bytes) => self.reach.handle_stun(from, &bytes, &self.shared),
                 ToNode::TooLong(remote) => {
                     self.shared.too_long_reported.store(false, Relaxed);
-                    self.node.handle_too_long(remote, clock::now());
+                    self.node.peering_mut().handle_too_long(remote, clock::now());
                 }
                 ToNode::DeviceGone(port) => self.events.push_back(Event::DeviceGone(port)),
-                ToNode::Broadcast(packet) => self.node.handle_broadcast(packet, clock::now()),
-                ToNode::Packet(position, packet) => self.node.handle_packet(position, packet, clock::now()),
+                ToNode::Broadcast(packet) => self.node.broadcast_mut().handle_broadcast(packet, clock::now()),
+                ToNode::Packet(position, packet) => {
+                    self.node.peering_mut().handle_packet(position, packet, clock::now())
+                }
             }
         }
     }
@@ -266,17 +268,17 @@ impl Driver {
         self.read_wall_clock();
         if self.lifecycle.detect_suspension() {
             tracing::info!("the machine was suspended: replacing all sessions");
-            self.node.handle_resume(clock::now());
+            self.node.peering_mut().handle_resume(clock::now());
             self.drain_outputs();
         }
         self.files.catch_up();
         self.discovery.resolve_names(&self.node, &self.host, &self.settings, false);
         self.services.retry(&mut self.node);
-        self.files.save_guest_places(self.shared.guests.places(), &self.node.hosted_guests());
+        self.files.save_guest_places(self.shared.guests.places(), &self.node.naming().hosted_guests());
         self.report_guest_sessions();
         self.host.refresh_exit_servers(&self.node);
         self.shared.udp.retry_segmentation();
-        self.shared.set_public_addresses(self.node.public_addresses(clock::now()));
+        self.shared.set_public_addresses(self.node.peering().public_addresses(clock::now()));
         if self.host.polls_networks(&self.node) {
             self.host.refresh_networks(&*self.underlay, &mut self.node, self.files.directory()).await;
         }
@@ -285,12 +287,14 @@ impl Driver {
     /// Tells the Node which of its guests are connected.
     pub fn report_guest_sessions(&mut self) {
         let guests = &self.shared.guests;
-        self.node.handle_guest_sessions(|position| guests.state(position).last_handshake, clock::now());
+        self.node
+            .presence_mut()
+            .handle_guest_sessions(|position| guests.state(position).last_handshake, clock::now());
     }
 
     /// Gives the Node the wall-clock time. Call it before a command, which may sign something.
     pub fn read_wall_clock(&mut self) {
-        self.node.handle_wall_clock(clock::unix_s(), clock::now());
+        self.node.clock_mut().handle_wall_clock(clock::unix_s(), clock::now());
     }
 
     /// Carries out everything that the last input or command has caused, including changes to the host.
@@ -387,7 +391,7 @@ impl Driver {
         let here = [self.files.problem(), self.discovery.dht_problem(view)];
         let here = here.into_iter().flatten().chain(self.reach.stream_problems(&self.node));
         let here = here.chain(self.reach.uplink_problems());
-        let certificates = self.node.certificate_problems(clock::now());
+        let certificates = self.node.certificates().certificate_problems(clock::now());
         // Only the first few are shown, and many services may fail at once.
         let services = self.services.problems();
         here.chain(self.host.problems()).chain(certificates).chain(services).collect()
@@ -409,7 +413,7 @@ impl Driver {
     pub fn set_internet_access(&mut self, guests: &[(IpAddr, InternetAccess)]) {
         if guests.iter().any(|(_, access)| *access == InternetAccess::Direct) {
             self.shared.open_internet(self.host.index(), self.snapshots.zone());
-            self.shared.set_public_addresses(self.node.public_addresses(clock::now()));
+            self.shared.set_public_addresses(self.node.peering().public_addresses(clock::now()));
         }
         let denied = guests.iter().filter(|(_, access)| *access == InternetAccess::Denied);
         self.host.keep_dns_from_internet(denied.map(|(address, _)| *address).collect());
@@ -434,7 +438,7 @@ impl Driver {
         if shutdown == Shutdown::Leave {
             self.host.leave(self.files.directory()).await;
         }
-        self.files.save_guest_places(self.shared.guests.places(), &self.node.hosted_guests());
+        self.files.save_guest_places(self.shared.guests.places(), &self.node.naming().hosted_guests());
         Closed { shutdown, files: self.files, threads: self.threads }
     }
 
@@ -447,7 +451,7 @@ impl Driver {
                 Output::Transmit { remote, bytes, ttl } => self.shared.send_with_ttl(remote, &bytes, ttl),
                 Output::TransmitWhole { remote, bytes, node, token } => {
                     if !self.shared.send_whole(remote, &bytes) {
-                        self.node.handle_refused(node, token, clock::now());
+                        self.node.peering_mut().handle_refused(node, token, clock::now());
                     }
                 }
                 Output::InterfaceMtu(mtu) => self.host.handle_path_mtu(mtu),
@@ -546,8 +550,8 @@ impl Driver {
 
     fn set_app_records(&mut self, records: Arc<overlay::AppRecords>) {
         let own = self.node.claims().node;
-        self.node.handle_workloads(workloads::heads(&records));
-        self.node.handle_silent_hosts(workloads::silent_hosts(&records, own));
+        self.node.naming_mut().handle_workloads(workloads::heads(&records));
+        self.node.naming_mut().handle_silent_hosts(workloads::silent_hosts(&records, own));
         self.heartbeat.handle_records(&records, own);
         self.snapshots.publish_app_records(records);
     }
@@ -629,14 +633,14 @@ impl Driver {
         if has("addresses") {
             self.discovery.forget_seeds();
             self.discovery.resolve_names(&self.node, &self.host, &settings, false);
-            self.node.handle_carriers(self.discovery.carriers(), clock::now());
+            self.node.peering_mut().handle_carriers(self.discovery.carriers(), clock::now());
         }
         if has("addresses") || has("shaping") {
             self.reach.apply_settings(&settings);
             self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
         }
         if has("dns") {
-            self.node.handle_suffix(&settings.dns.suffix, clock::now());
+            self.node.certificates_mut().handle_suffix(&settings.dns.suffix, clock::now());
             self.services.refresh(&mut self.node);
             self.host.handle_dns_settings(&settings.dns, &self.node, self.files.directory()).await;
         }
@@ -645,10 +649,12 @@ impl Driver {
             self.host.refresh_networks(&*self.underlay, &mut self.node, self.files.directory()).await;
         }
         if has("inbound") {
-            self.node.handle_exposure(consent::exposure(&settings.inbound));
+            self.node.access_mut().handle_exposure(consent::exposure(&settings.inbound));
         }
         if has("broadcast") {
-            self.node.handle_broadcast_consent(params::allows_broadcast(&settings, &self.network));
+            self.node
+                .broadcast_mut()
+                .handle_broadcast_consent(params::allows_broadcast(&settings, &self.network));
             self.host.handle_broadcast_settings(&settings.broadcast);
         }
         if has("service") {

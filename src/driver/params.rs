@@ -46,14 +46,14 @@ pub(super) fn make_node(
         unix_s: clock::unix_s(),
     };
     let mut node = Node::new(params, clock::now());
-    node.handle_exposure(consent::exposure(&settings.inbound));
-    node.handle_broadcast_consent(allows_broadcast(settings, network));
-    node.handle_invite_urls(loaded.invite_urls);
-    node.handle_offers(loaded.offers, clock::now());
+    node.access_mut().handle_exposure(consent::exposure(&settings.inbound));
+    node.broadcast_mut().handle_broadcast_consent(allows_broadcast(settings, network));
+    node.peering_mut().handle_invite_urls(loaded.invite_urls);
+    node.naming_mut().handle_offers(loaded.offers, clock::now());
     let report = MachineReport::new(&process::system_name(), env!("CARGO_PKG_VERSION"));
-    node.handle_machine_report(report, clock::now());
-    node.handle_endpoints(own_endpoints(settings), clock::now());
-    node.start_certificates(&settings.dns.suffix, loaded.certificates, clock::now());
+    node.presence_mut().handle_machine_report(report, clock::now());
+    node.peering_mut().handle_endpoints(own_endpoints(settings), clock::now());
+    node.certificates_mut().start_certificates(&settings.dns.suffix, loaded.certificates, clock::now());
     node
 }
 
@@ -61,7 +61,7 @@ pub(super) fn make_node(
 pub(super) fn apply(node: &mut Node, settings: &config::Settings) {
     let rekey_after = Duration::from_secs(settings.session.rekey_after_s);
     node.handle_settings(rekey_after, hop_params(settings), exit_params(settings), clock::now());
-    node.handle_endpoints(own_endpoints(settings), clock::now());
+    node.peering_mut().handle_endpoints(own_endpoints(settings), clock::now());
 }
 
 /// Whether this machine takes part in broadcast. On the stack, no program could receive it.

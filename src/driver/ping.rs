@@ -38,7 +38,7 @@ impl Pings {
         peer: &str,
         timeout: Duration,
     ) -> Result<Pending<Pong>, CallError> {
-        let (ticket, peer) = node.ping(peer, timeout, clock::now())?;
+        let (ticket, peer) = node.peering_mut().ping(peer, timeout, clock::now())?;
         let (reply, pending) = oneshot::channel();
         self.0.insert(ticket, (peer, reply));
         Ok(pending)
@@ -62,7 +62,7 @@ impl Pings {
 }
 
 fn pong(node: &Node, peer: Selected, round_trip: Duration, remote: Remote) -> Pong {
-    let view = node.view(clock::now()).peers.into_iter().find(|view| view.node == peer.node);
+    let view = node.status().view(clock::now()).peers.into_iter().find(|view| view.node == peer.node);
     let address = view.as_ref().and_then(|view| view.addresses.first().copied());
     // Only the view knows the hops of a circuit.
     let path = match remote.is_direct() {

@@ -117,7 +117,8 @@ impl Reachability {
 
     /// One sentence per problem with streams. A failed dial only matters while the node is cut off.
     pub(super) fn stream_problems(&self, node: &Node) -> impl Iterator<Item = String> {
-        let error = self.streams.as_ref().and_then(Streams::dial_error).filter(|_| node.is_cut_off());
+        let error =
+            self.streams.as_ref().and_then(Streams::dial_error).filter(|_| node.peering().is_cut_off());
         error.map(|error| format!("This machine {error}.")).into_iter().chain(self.url_problem.clone())
     }
 
@@ -153,7 +154,7 @@ impl Reachability {
         let uplinks = udp.keep_uplinks(names);
         let is_missing = |(number, _): &(u8, &String)| !uplinks.contains(&SocketId::uplink(*number, false));
         self.missing_uplinks = (0..).zip(names).filter(is_missing).map(|(_, name)| name.clone()).collect();
-        node.handle_shaping(ShapingParams { is_enabled: self.shaping.enabled, uplinks });
+        node.peering_mut().handle_shaping(ShapingParams { is_enabled: self.shaping.enabled, uplinks });
     }
 
     /// One sentence per uplink that cannot be combined.
@@ -181,7 +182,7 @@ impl Reachability {
             let both = v4.get(i).into_iter().chain(v6.get(i));
             candidates.extend(both.filter_map(|ip| Candidate::new((*ip, udp.port()).into())));
         }
-        node.handle_candidates(candidates, clock::now());
+        node.peering_mut().handle_candidates(candidates, clock::now());
     }
 
     /// Updates the router that is asked for a port mapping.
@@ -195,7 +196,7 @@ impl Reachability {
     /// Opens a stream that the Node has requested. `needs_mesh`: see [`Streams::dial_member`].
     pub(super) fn dial(&self, to: StreamAddress, node: &Node, needs_mesh: impl Fn(&str) -> bool) {
         let fallback = match &to {
-            StreamAddress::Url(url) => node.addresses_behind(url),
+            StreamAddress::Url(url) => node.peering().addresses_behind(url),
             StreamAddress::Ip(_) => vec![],
         };
         // If there are too many streams already, one of them may serve the same purpose.
@@ -227,12 +228,13 @@ impl Reachability {
         match event {
             ReachabilityEvent::Mapping(Event::Mapped(mapping)) => {
                 tracing::info!(external = %mapping.external, by = mapping.protocol.as_str(), "the router mapped a port");
-                node.handle_port_mapping(Candidate::new(mapping.external).into_iter().collect(), now);
+                node.peering_mut()
+                    .handle_port_mapping(Candidate::new(mapping.external).into_iter().collect(), now);
             }
-            ReachabilityEvent::Mapping(Event::Lost) => node.handle_port_mapping(vec![], now),
+            ReachabilityEvent::Mapping(Event::Lost) => node.peering_mut().handle_port_mapping(vec![], now),
             ReachabilityEvent::Mapping(Event::State(report)) => self.mapping_view = view_of(&report),
             ReachabilityEvent::Stream(StreamEvent::Opened { number, remote, dialled }) => {
-                node.handle_stream_opened(number, &remote, dialled, now);
+                node.peering_mut().handle_stream_opened(number, &remote, dialled, now);
                 self.stream_remotes.insert(number, remote);
             }
             ReachabilityEvent::Stream(StreamEvent::Datagram { number, bytes }) => {
@@ -243,7 +245,7 @@ impl Reachability {
             ReachabilityEvent::Stream(StreamEvent::Closed { number, reason }) => {
                 tracing::debug!(number, %reason, "a stream has ended");
                 self.stream_remotes.remove(&number);
-                node.handle_stream_closed(number, now);
+                node.peering_mut().handle_stream_closed(number, now);
             }
             ReachabilityEvent::Resolved((name, addresses)) => {
                 self.stun.handle_resolved(&name, &addresses, now)
@@ -272,7 +274,7 @@ impl Reachability {
                 }
                 stun_client::Output::Send { to, bytes } => workers.send(to.into(), &bytes),
                 stun_client::Output::Observed { server, observed } => {
-                    node.handle_observation(server, observed, now)
+                    node.peering_mut().handle_observation(server, observed, now)
                 }
                 stun_client::Output::Silent { server, unresolved } => {
                     tracing::debug!(server, unresolved, "a STUN server does not answer");

@@ -97,7 +97,7 @@ impl KeyRotation {
                 state::save_rotation(directory, &Rotation::asked(&next, &invite)).map_err(unwritten)?;
                 return Ok(self.ask_admin(node, directory, invite, next));
             }
-            None if node.view(clock::now()).has_root_key => {
+            None if node.status().view(clock::now()).has_root_key => {
                 let network = node.successor(&next, clock::now())?;
                 state::save_rotation(directory, &Rotation::agreed(&next, &network)).map_err(unwritten)?;
                 self.state = State::Agreed;
@@ -164,7 +164,7 @@ impl KeyRotation {
 }
 
 fn check_network(node: &Node, invite: &Invite) -> Result<(), CallError> {
-    let name = node.view(clock::now()).network_name;
+    let name = node.status().view(clock::now()).network_name;
     if invite.network == node.claims().network && invite.network_name == name {
         return Ok(());
     }

@@ -92,7 +92,9 @@ impl Services {
         sharing_nodes: &[String],
     ) -> Result<(), CallError> {
         let identity = identity(&definition);
-        self.offer(node, definition, sharing_nodes, Node::publish)?;
+        self.offer(node, definition, sharing_nodes, |node, service, now| {
+            node.naming_mut().publish(service, now)
+        })?;
         self.configured.remove(&identity);
         self.refresh(node);
         Ok(())
@@ -111,14 +113,14 @@ impl Services {
         node: &mut Node,
         definition: PublishedService,
     ) -> Result<(), CallError> {
-        self.offer(node, definition, &[], Node::publish_configured)?;
+        self.offer(node, definition, &[], publish_configured)?;
         self.refresh(node);
         Ok(())
     }
 
     /// Withdraws a service of [`Self::publish_unsaved`]. Other versions stay, even if this one has no version.
     pub(crate) fn withdraw_unsaved(&mut self, node: &mut Node, name: &Name, version: Option<&Version>) {
-        let _not_there = node.unpublish(name, version, clock::now());
+        let _not_there = node.naming_mut().unpublish(name, version, clock::now());
         self.refresh(node);
     }
 
@@ -135,7 +137,8 @@ impl Services {
         let is_selected = |ours: &Identity| {
             ours.0 == *name && version.is_none_or(|version| ours.1.as_ref() == Some(version))
         };
-        let selected: Vec<Identity> = node.published_services().map(identity).filter(is_selected).collect();
+        let selected: Vec<Identity> =
+            node.naming().published_services().map(identity).filter(is_selected).collect();
         if selected.is_empty() {
             let what = version.map_or_else(String::new, |version| format!(" version {version}"));
             let message =
@@ -144,7 +147,7 @@ impl Services {
         }
         let mut is_configured = false;
         for ours in &selected {
-            node.unpublish(&ours.0, ours.1.as_ref(), clock::now())?;
+            node.naming_mut().unpublish(&ours.0, ours.1.as_ref(), clock::now())?;
             is_configured |= self.configured.remove(ours);
         }
         self.refresh(node);
@@ -211,9 +214,10 @@ impl Services {
     /// not save declared services, and withdraws those of the last run that are not declared again.
     pub(super) fn start(&mut self, node: &mut Node, addresses: Vec<IpAddr>, declared: Vec<config::Service>) {
         self.addresses = addresses;
-        let saved = node.published_services().map(|ours| (identity(ours), ours.health == HealthCheck::None));
+        let saved =
+            node.naming().published_services().map(|ours| (identity(ours), ours.health == HealthCheck::None));
         for ((name, version), is_healthy) in saved.collect::<Vec<_>>() {
-            node.handle_health(&name, version.as_ref(), is_healthy, clock::now());
+            node.naming_mut().handle_health(&name, version.as_ref(), is_healthy, clock::now());
         }
         self.publish_declared(node, declared);
     }
@@ -224,7 +228,7 @@ impl Services {
         let wanted: BTreeSet<Identity> = parsed.map(|(definition, _)| identity(&definition)).collect();
         for (name, version) in self.configured.extract_if(.., |ours| !wanted.contains(ours)) {
             // The user may have withdrawn it already.
-            let _not_there = node.unpublish(&name, version.as_ref(), clock::now());
+            let _not_there = node.naming_mut().unpublish(&name, version.as_ref(), clock::now());
         }
         self.failed.clear();
         self.publish_declared(node, declared);
@@ -257,7 +261,7 @@ impl Services {
     /// Starts to use the new certificate of a name.
     pub(super) fn handle_certificate(&mut self, node: &mut Node, name: &Name) {
         // A service that has waited for it must not also wait for its next health check.
-        for ours in node.published_services().filter(|ours| ours.is_https() && ours.name == *name) {
+        for ours in node.naming().published_services().filter(|ours| ours.is_https() && ours.name == *name) {
             self.health.forget(&identity(ours));
         }
         self.refresh(node);
@@ -268,9 +272,9 @@ impl Services {
         let addresses =
             |guest: &HostedGuest| guest.v4.map(IpAddr::V4).into_iter().chain([guest.v6.into()]).collect();
         self.guests = hosted.values().map(|guest| (guest.name.to_string(), addresses(guest))).collect();
-        let orphans = node.published_services().filter(|ours| self.missing_guest(ours).is_some());
+        let orphans = node.naming().published_services().filter(|ours| self.missing_guest(ours).is_some());
         for (name, version) in orphans.map(identity).collect::<Vec<_>>() {
-            let _is_published = node.unpublish(&name, version.as_ref(), clock::now());
+            let _is_published = node.naming_mut().unpublish(&name, version.as_ref(), clock::now());
         }
         self.refresh_health_checks(node);
     }
@@ -292,9 +296,14 @@ impl Services {
         let ServiceEvent::Verdict(Verdict { identity: checked, is_healthy }) = event else {
             return self.apply_listeners(node);
         };
-        let service = node.published_services().find(|ours| identity(ours) == checked);
+        let service = node.naming().published_services().find(|ours| identity(ours) == checked);
         let is_reachable = service.is_some_and(|ours| self.is_reachable(&self.listeners.adapt(ours)));
-        node.handle_health(&checked.0, checked.1.as_ref(), is_healthy && is_reachable, clock::now());
+        node.naming_mut().handle_health(
+            &checked.0,
+            checked.1.as_ref(),
+            is_healthy && is_reachable,
+            clock::now(),
+        );
     }
 
     /// One sentence for each configured service that could not be published, and for each service that cannot be
@@ -313,7 +322,7 @@ impl Services {
             let published = parse_declared(&service).and_then(|(definition, nodes)| {
                 let identity = identity(&definition);
                 let definition = self.for_other_program(definition);
-                self.offer(node, definition, &nodes, Node::publish_configured)?;
+                self.offer(node, definition, &nodes, publish_configured)?;
                 self.configured.insert(identity);
                 Ok(())
             });
@@ -351,7 +360,7 @@ impl Services {
         }
         let offered = identity(&definition);
         let is_checked = definition.health != HealthCheck::None;
-        let is_new = !node.published_services().any(|ours| identity(ours) == offered);
+        let is_new = !node.naming().published_services().any(|ours| identity(ours) == offered);
         let now = clock::now();
         let mut proxied = Ok(());
         if definition.target.is_some() {
@@ -361,7 +370,7 @@ impl Services {
         // An earlier service with this name and version is still valid, so restore its proxy.
         published.inspect_err(|_| self.refresh(node))?;
         if is_new || !is_checked {
-            node.handle_health(&offered.0, offered.1.as_ref(), !is_checked, now);
+            node.naming_mut().handle_health(&offered.0, offered.1.as_ref(), !is_checked, now);
         }
         self.health.forget(&offered);
         Ok(())
@@ -374,11 +383,11 @@ impl Services {
 
     /// Updates proxies and health checks after services, addresses or certificates have changed.
     pub(super) fn refresh(&mut self, node: &mut Node) {
-        let with_https = node.published_services().filter(|ours| ours.is_https());
-        self.proxy.set_certificates(
-            with_https.filter_map(|ours| Some((ours.name.clone(), node.latest_certificate(&ours.name)?))),
-        );
-        self.listeners.keep(node.published_services());
+        let with_https = node.naming().published_services().filter(|ours| ours.is_https());
+        self.proxy.set_certificates(with_https.filter_map(|ours| {
+            Some((ours.name.clone(), node.certificates().latest_certificate(&ours.name)?))
+        }));
+        self.listeners.keep(node.naming().published_services());
         self.listeners.scan(&self.addresses, &self.proxy);
         self.apply_listeners(node);
     }
@@ -394,14 +403,15 @@ impl Services {
             with_target.filter(|ours| !ours.proxies_loopback || ports.insert((ours.protocol, ours.port)));
         self.proxy.keep(proxied, &self.addresses);
         self.refresh_health_checks(node);
-        let listeners: Vec<_> = node.published_services().map(|ours| self.listeners.of(ours)).collect();
+        let listeners: Vec<_> =
+            node.naming().published_services().map(|ours| self.listeners.of(ours)).collect();
         for (ours, listener) in adapted.iter().zip(listeners) {
             let version = ours.version.as_ref();
             let is_reachable = self.is_reachable(ours);
             if !is_reachable || ours.health == HealthCheck::None {
-                node.handle_health(&ours.name, version, is_reachable, clock::now());
+                node.naming_mut().handle_health(&ours.name, version, is_reachable, clock::now());
             }
-            node.handle_ipv4_only_server(
+            node.naming_mut().handle_ipv4_only_server(
                 &ours.name,
                 version,
                 listener == Some(Listener::Ipv4Only) && ours.target.is_none(),
@@ -412,7 +422,7 @@ impl Services {
 
     /// Our services with the targets and health checks that they need now.
     fn adapted(&self, node: &Node) -> Vec<PublishedService> {
-        node.published_services().map(|ours| self.listeners.adapt(ours)).collect()
+        node.naming().published_services().map(|ours| self.listeners.adapt(ours)).collect()
     }
 
     fn is_reachable(&self, adapted: &PublishedService) -> bool {
@@ -441,7 +451,7 @@ fn check_shared_server(node: &Node, new: &PublishedService) -> Result<(), CallEr
             && other.sends_proxy_header != new.sends_proxy_header
             && identity(other) != identity(new)
     };
-    let Some(other) = node.published_services().find(disagrees) else { return Ok(()) };
+    let Some(other) = node.naming().published_services().find(disagrees) else { return Ok(()) };
     let message = format!(
         "the service {} has the same server, so both need --proxy-protocol or neither: withdraw it first",
         other.name
@@ -485,6 +495,10 @@ fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -
              requests. Make it listen on 127.0.0.1."
         )
     })
+}
+
+fn publish_configured(node: &mut Node, service: PublishedService, now: Instant) -> Result<(), PublishError> {
+    node.naming_mut().publish_configured(service, now)
 }
 
 /// Converts a declaration to a service, and lists the nodes that may publish under the same name.

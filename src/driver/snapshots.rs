@@ -30,10 +30,10 @@ pub struct Snapshots {
 impl Snapshots {
     pub(super) fn new(node: &overlay::Node, lookups: mpsc::Sender<LookupRequest>) -> Self {
         Self {
-            zone: Arc::new(ArcSwap::new(node.zone())),
+            zone: Arc::new(ArcSwap::new(node.naming().zone())),
             zones: broadcast::Sender::new(ZONES_MAX),
             lookups,
-            app_records: watch::Sender::new(node.app_records()),
+            app_records: watch::Sender::new(node.directory().app_records()),
             grants: watch::Sender::new(None),
             certificates: watch::Sender::new(()),
         }
@@ -52,7 +52,7 @@ impl Snapshots {
     /// The current zone, and all later ones.
     #[must_use]
     pub fn subscribe_zones(&self, node: &overlay::Node) -> ZoneWatch {
-        ZoneWatch::new(node.zone(), self.zones.subscribe(), self.lookups.clone())
+        ZoneWatch::new(node.naming().zone(), self.zones.subscribe(), self.lookups.clone())
     }
 
     /// The number of subscribers to zones.
@@ -73,7 +73,7 @@ impl Snapshots {
 
     /// Notifies the subscribers if machines or their grants have changed.
     pub(super) fn publish_grants(&self, node: &overlay::Node) {
-        let table = (!self.grants.is_closed()).then(|| node.policy_table());
+        let table = (!self.grants.is_closed()).then(|| node.access().policy_table());
         self.grants.send_if_modified(|latest| {
             let is_same =
                 latest.as_ref().zip(table.as_ref()).is_some_and(|(old, new)| old.has_same_grants(new));

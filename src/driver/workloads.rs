@@ -63,11 +63,11 @@ impl Heartbeat {
         let now = clock::now();
         let own = node.claims().node;
         let is_current = |lease: &AppRecord| lease.owner() == own && lease.expires > Some(now + LATE);
-        let has_agent = node.app_records().with_name(&name(AGENT_LEASE)).iter().any(is_current);
-        let has_replicas = node.published_services().any(|service| service.guest().is_some());
+        let has_agent = node.directory().app_records().with_name(&name(AGENT_LEASE)).iter().any(is_current);
+        let has_replicas = node.naming().published_services().any(|service| service.guest().is_some());
         if has_replicas
             && !has_agent
-            && let Err(error) = node.put_record(&name(NODE_LEASE), &[], Some(LEASE), now)
+            && let Err(error) = node.directory_mut().put_record(&name(NODE_LEASE), &[], Some(LEASE), now)
         {
             tracing::debug!(%error, "cannot renew the lease of this machine's replicas");
         }

@@ -56,7 +56,7 @@ pub(super) fn underlay_hosts(settings: &Settings) -> Vec<String> {
 impl Machine<'_> {
     /// Adds the entries that apply to `rules`.
     pub(super) fn apply(&self, rules: &mut Rules) -> Applied {
-        let entries = &self.node.policy().dns;
+        let entries = &self.node.access().policy().dns;
         let mut applied = Applied::default();
         for (name, values) in &entries.records {
             for value in values {
@@ -88,7 +88,7 @@ impl Machine<'_> {
 
     fn add_record(&self, name: &DomainName, value: &Value, rules: &mut Rules) -> Result<(), String> {
         self.check_consent(name)?;
-        let zone = self.node.zone();
+        let zone = self.node.naming().zone();
         let is_in_use = |name: &Name| {
             zone.node(name).is_some() || zone.services.contains_key(name) || zone.guests.contains_key(name)
         };
@@ -144,7 +144,7 @@ impl Machine<'_> {
     }
 
     fn is_this_machine(&self, server: &Server) -> bool {
-        let zone = self.node.zone();
+        let zone = self.node.naming().zone();
         matches!(server, Server::Machine(name) if zone.node(name).is_some_and(|node| node.node == zone.own))
     }
 
@@ -152,9 +152,9 @@ impl Machine<'_> {
     fn address_of(&self, server: &Server) -> Option<IpAddr> {
         match server {
             Server::Machine(name) => {
-                let zone = self.node.zone();
+                let zone = self.node.naming().zone();
                 let node = zone.node(name)?;
-                let ceded = self.node.host_addresses().ceded;
+                let ceded = self.node.naming().host_addresses().ceded;
                 let addresses = [Some(node.v4.into()), zone.usable_ipv6(&node.node, node.v6).map(IpAddr::V6)];
                 addresses
                     .into_iter()
@@ -163,7 +163,7 @@ impl Machine<'_> {
             }
             Server::Address(address) => {
                 let mut routes =
-                    self.node.routes().into_iter().filter(|route| route.prefix.contains(address));
+                    self.node.naming().routes().into_iter().filter(|route| route.prefix.contains(address));
                 routes
                     .any(|route| matches!(route.state, RouteState::Active(_) | RouteState::Serving))
                     .then_some(*address)

@@ -121,12 +121,12 @@ impl HostManager {
         // The label of the interface decides which of the machine's other meshes count.
         self.set_up_interface(directory).await?;
         let saved = state::load_inherited(directory);
-        let inherited = node.inherit_subnets(saved.clone());
+        let inherited = node.naming_mut().inherit_subnets(saved.clone());
         if saved.is_none() {
             state::save_inherited(directory, &inherited);
         }
         self.refresh_networks(underlay, node, directory).await;
-        self.desired.interface.addresses = node.host_addresses();
+        self.desired.interface.addresses = node.naming().host_addresses();
         self.desired.stage = Stage::Addressed;
         self.set_up_interface(directory).await?;
         self.report_ipv6(node);
@@ -166,7 +166,7 @@ impl HostManager {
         if node.claims().roles.is_public() {
             networks.routed.extend(invited_ranges(directory.path()));
         }
-        node.handle_host_networks(networks, self.accept.clone());
+        node.naming_mut().handle_host_networks(networks, self.accept.clone());
         self.has_new_addresses = true;
     }
 
@@ -217,7 +217,7 @@ impl HostManager {
             return false;
         }
         if self.desired.exit.is_closed() {
-            return node.exit().is_none_or(|exit| exit.state != overlay::ExitState::Reached);
+            return node.naming().exit().is_none_or(|exit| exit.state != overlay::ExitState::Reached);
         }
         self.desired.names.forwarding.has_entry_for(name)
     }
@@ -254,7 +254,7 @@ impl HostManager {
     /// Forwards DNS queries for names outside the mesh: for our guests, which may know no other server, and for all
     /// members while this machine is an exit.
     pub(crate) fn refresh_dns_clients(&mut self, node: &Node) {
-        let hosted = node.hosted_guests();
+        let hosted = node.naming().hosted_guests();
         let addresses =
             |guest: &overlay::HostedGuest| guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]);
         let replicas = hosted.values().filter(|guest| guest.is_transient && policy::is_replica(&guest.name));
@@ -331,7 +331,7 @@ impl HostManager {
         if self.is_outdated {
             self.reconcile(node, directory).await;
         }
-        let addresses = std::mem::take(&mut self.has_new_addresses).then(|| node.host_addresses());
+        let addresses = std::mem::take(&mut self.has_new_addresses).then(|| node.naming().host_addresses());
         let addresses = addresses.filter(|addresses| *addresses != self.desired.interface.addresses)?;
         self.readdress(addresses, node, directory).await;
         Some(HostOutput::Readdressed)
@@ -388,7 +388,7 @@ impl HostManager {
             self.desired.names.resolves_all_names = false;
             self.reconcile(node, directory).await;
         }
-        node.handle_exit(choice.map(|choice| choice.node));
+        node.naming_mut().handle_exit(choice.map(|choice| choice.node));
         Ok(())
     }
 
@@ -414,7 +414,7 @@ impl HostManager {
     /// Makes the Node, the routes and DNS follow the saved choice of an exit.
     fn resume_exit(&mut self, node: &mut Node) {
         let choice = self.desired.exit.choice();
-        node.handle_exit(choice.map(|choice| choice.node));
+        node.naming_mut().handle_exit(choice.map(|choice| choice.node));
         self.desired.routes.exit_bypass = self.desired.exit.bypass();
         self.desired.names.resolves_all_names = choice.is_some();
         self.refresh_exit_servers(node);
@@ -452,7 +452,7 @@ impl HostManager {
     fn report_ipv6(&mut self, node: &mut Node) {
         let is_ipv4_only = self.host.status().is_ipv4_only;
         if std::mem::replace(&mut self.is_ipv4_only, is_ipv4_only) != is_ipv4_only {
-            node.handle_ipv4_only(is_ipv4_only, clock::now());
+            node.peering_mut().handle_ipv4_only(is_ipv4_only, clock::now());
             let state = if is_ipv4_only { "off" } else { "on" };
             tracing::info!("IPv6 is switched {state} on this machine");
         }
@@ -512,7 +512,7 @@ impl HostManager {
         if selector.is_some() && self.is_exit() {
             return Err(RequestError::IsExit);
         }
-        let selected = selector.map(|selector| node.select_exit(selector)).transpose()?;
+        let selected = selector.map(|selector| node.naming().select_exit(selector)).transpose()?;
         let choice = selected.as_ref().map(|selected| Choice { node: selected.node, allow_lan });
         self.exit_change = Some(ExitChange { choice, is_announced: false, done });
         Ok(selected)
@@ -622,7 +622,7 @@ impl HostManager {
 }
 
 fn dns_servers_of(exit: &NodeId, node: &Node) -> Vec<SocketAddr> {
-    let view = node.view(clock::now());
+    let view = node.status().view(clock::now());
     let peer = view.peers.iter().find(|peer| peer.node == *exit);
     let addresses = peer.into_iter().flat_map(|peer| &peer.addresses);
     addresses.map(|address| SocketAddr::new(*address, name_service::PORT)).collect()

@@ -149,12 +149,12 @@ impl NameService {
 
     /// Applies the admins' entries. Returns whether the host's resolver needs other settings.
     pub(super) fn refresh_entries(&mut self, node: &Node) -> bool {
-        if self.entries.views.is_empty() && *node.policy().dns == policy::dns::Entries::default() {
+        if self.entries.views.is_empty() && *node.access().policy().dns == policy::dns::Entries::default() {
             return false;
         }
         let mut rules = Rules::default();
         self.underlay_hosts.iter().for_each(|host| rules.exempt(host));
-        let zone = &self.settings.zone(node.zone().network.as_str());
+        let zone = &self.settings.zone(node.naming().zone().network.as_str());
         let machine =
             Machine { node, zone, accept: self.settings.accept, uses_exit: self.resolves_all_names };
         let before = std::mem::replace(&mut self.entries, machine.apply(&mut rules));

@@ -88,7 +88,7 @@ impl Offers {
         }
         state::save_offers(directory, &offers)?;
         self.0.clone_from(&offers);
-        node.handle_offers(offers, clock::now());
+        node.naming_mut().handle_offers(offers, clock::now());
         Ok(())
     }
 }

@@ -179,7 +179,7 @@ async fn run(
         Err(error) => return drop(ready.send(Err(error))),
     };
     let mut ready = Some(ready);
-    let mut ending = driver.node.view(clock::now()).is_revoked.then_some(Ending::Revoked);
+    let mut ending = driver.node.status().view(clock::now()).is_revoked.then_some(Ending::Revoked);
     while ending.is_none() {
         ending = serve_next(&mut driver, commands, &stack, &mut ready).await;
     }

@@ -80,7 +80,7 @@ impl Node {
 }
 
 pub(super) async fn whois(control: &Control, address: IpAddr) -> Result<Identity> {
-    let machine = control.call(move |driver| Ok(driver.node.who_is(address))).await?;
+    let machine = control.call(move |driver| Ok(driver.node.naming().who_is(address))).await?;
     let unknown = || Error::NotFound(format!("no machine of this network has the address {address}"));
     machine.map(Identity::of).ok_or_else(unknown)
 }

@@ -117,7 +117,12 @@ impl Node {
         let control = self.control.clone();
         let offered = self.control.call(move |driver| {
             let PublishedService { name, version, .. } = definition.clone();
-            if driver.node.published_services().any(|ours| ours.name == name && ours.version == version) {
+            if driver
+                .node
+                .naming()
+                .published_services()
+                .any(|ours| ours.name == name && ours.version == version)
+            {
                 return Err(Error::InUse(format!("this node already publishes {name}")));
             }
             let (socket, port) = bind(&stack)?;
@@ -147,24 +152,24 @@ impl Node {
 
 /// Whether our instance is listed under `name`. If it is not and there is no error, the node waits for its peers.
 fn check_name(node: &overlay::Node, name: &Name) -> Result<bool> {
-    let zone = node.zone();
+    let zone = node.naming().zone();
     let mut instances = zone.services.get(name).into_iter().flat_map(|service| service.healthy());
     if instances.any(|instance| instance.node == zone.own) {
         return Ok(true);
     }
-    match node.name_status(name) {
+    match node.naming().name_status(name) {
         NameStatus::Taken(_) => Err(Error::InUse(format!(
             "the name {name} belongs to another machine, which does not share it: choose another"
         ))),
         NameStatus::NodeName(_) => {
             Err(Error::InUse(format!("{name} is the name of a machine: choose another for the service")))
         }
-        NameStatus::Waiting if node.is_settled() && node.claims().roles.is_public() => {
+        NameStatus::Waiting if node.naming().is_settled() && node.claims().roles.is_public() => {
             Err(Error::Denied(format!(
                 "a node that has joined with the link can publish only shared services: ask an admin to share {name}"
             )))
         }
-        NameStatus::Waiting if node.is_settled() && zone.knows(name) => Err(Error::InUse(format!(
+        NameStatus::Waiting if node.naming().is_settled() && zone.knows(name) => Err(Error::InUse(format!(
             "the name {name} is reserved: choose another, or ask an admin to delegate it"
         ))),
         NameStatus::Waiting | NameStatus::Held | NameStatus::Shared(_) => Ok(false),

@@ -31,11 +31,12 @@ impl api::certificates_server::Certificates for ControlThread {
         let text = call.into_inner().name;
         let requested = self.run(move |driver| {
             let name = parse_name(&text, &driver.node)?;
-            driver.node.request_certificate(&name, clock::now()).map_err(unavailable)?;
+            driver.node.certificates_mut().request_certificate(&name, clock::now()).map_err(unavailable)?;
             Ok(name)
         });
         let name = requested.await?;
-        let certificate = self.await_certificate(move |node, now| node.certificate(&name, now)).await?;
+        let certificate =
+            self.await_certificate(move |node, now| node.certificates().certificate(&name, now)).await?;
         let certificate = certificate.map_err(unavailable)?;
         Ok(Response::new(api::GetCertificateReply {
             chain: certificate.chain.iter().map(|der| pem("CERTIFICATE", der)).collect(),
@@ -47,11 +48,14 @@ impl api::certificates_server::Certificates for ControlThread {
 
     async fn get_authority(&self, _: Request<api::GetAuthorityRequest>) -> Reply<api::GetAuthorityReply> {
         let requested = self.run(|driver| {
-            driver.node.request_authority(clock::now());
-            Ok(driver.node.certificate_zone().to_owned())
+            driver.node.certificates_mut().request_authority(clock::now());
+            Ok(driver.node.certificates().certificate_zone().to_owned())
         });
         let zone = requested.await?;
-        let der = self.await_certificate(Node::authority).await?.map_err(unavailable)?;
+        let der = self
+            .await_certificate(|node, now| node.certificates().authority(now))
+            .await?
+            .map_err(unavailable)?;
         let fingerprint = HEXUPPER.encode(digest(&SHA256, &der).as_ref());
         Ok(Response::new(api::GetAuthorityReply { zone, certificate: pem("CERTIFICATE", &der), fingerprint }))
     }
@@ -89,7 +93,7 @@ fn parse_name(text: &str, node: &Node) -> Result<Name, Status> {
     if text.is_empty() {
         return Ok(node.claims().name.clone());
     }
-    let zone = node.certificate_zone();
+    let zone = node.certificates().certificate_zone();
     match text.trim_end_matches('.').split_once('.') {
         None => text.parse().map_err(invalid),
         Some((label, rest)) if rest.eq_ignore_ascii_case(zone) => label.parse().map_err(invalid),

@@ -38,7 +38,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
     async fn history(&self, call: Request<api::HistoryRequest>) -> Reply<api::HistoryReply> {
         let selector = call.into_inner().machine.map(parse_node).transpose()?;
         let samples = self.with_daemon(move |daemon| {
-            let machine = selector.map(|selector| daemon.driver.node.select_machine(&selector));
+            let machine = selector.map(|selector| daemon.driver.node.presence().select_machine(&selector));
             let machine = machine.transpose().map_err(convert::status)?.map(Into::into);
             let now = clock::now();
             Ok(daemon.history.samples(machine, &history::read(&daemon.driver, now), clock::unix_s(), now))
@@ -47,12 +47,15 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
     }
 
     async fn mesh(&self, _: Request<api::MeshRequest>) -> Reply<api::MeshReply> {
-        self.run(|driver| Ok(netcheck::mesh(&driver.node.mesh()))).await.map(Response::new)
+        self.run(|driver| Ok(netcheck::mesh(&driver.node.status().mesh()))).await.map(Response::new)
     }
 
     async fn netcheck(&self, _: Request<api::NetcheckRequest>) -> Reply<api::NetcheckReply> {
         let reply = self.run(|driver| {
-            Ok(netcheck::netcheck(&driver.node.netcheck(clock::now()), &driver.report().reachability))
+            Ok(netcheck::netcheck(
+                &driver.node.status().netcheck(clock::now()),
+                &driver.report().reachability,
+            ))
         });
         reply.await.map(Response::new)
     }
@@ -94,7 +97,7 @@ fn parse_ping(request: api::PingRequest) -> Result<(String, Duration), Status> {
 fn why(driver: &Driver, selector: &str) -> Result<api::WhyReply, CommandError> {
     let Selected { node, name } = driver.node.select(selector)?;
     // Every node that can be selected, except this one, is a peer.
-    let why = driver.node.why(&node, clock::now()).ok_or(CommandError::Oneself(name))?;
+    let why = driver.node.status().why(&node, clock::now()).ok_or(CommandError::Oneself(name))?;
     Ok(netcheck::why(&why, &driver.report().reachability))
 }
 

@@ -54,7 +54,7 @@ impl ControlThread {
         parse: impl FnOnce(&str) -> Result<Change, DnsError> + Send + 'static,
     ) -> Reply<api::DnsEntries> {
         let changed = self.run(|driver| {
-            let zone = driver.settings().dns.zone(driver.node.zone().network.as_str());
+            let zone = driver.settings().dns.zone(driver.node.naming().zone().network.as_str());
             let change = parse(&zone).map_err(invalid)?;
             let (name, is_record) = match &change {
                 Change::Add(name, _) if !name.in_zone().is_none_or(hopmesh::dns::is_answerable) => {
@@ -67,7 +67,7 @@ impl ControlThread {
                 Change::Forward(domain, _) if domain.is_root() => (DomainName::EVERYTHING.to_owned(), false),
                 Change::Forward(domain, _) => (domain.full(&zone), false),
             };
-            driver.node.change_dns(change, clock::now()).map_err(status)?;
+            driver.node.access_mut().change_dns(change, clock::now()).map_err(status)?;
             driver.save().map_err(status)?;
             Ok(entries(driver, |view| view.name == name && view.kind.is_some() == is_record))
         });
@@ -79,7 +79,7 @@ fn entries(driver: &mut Driver, is_wanted: impl Fn(&DnsEntryView) -> bool) -> ap
     let views = driver.with_host(|host, node, _| host.dns_entries(node));
     api::DnsEntries {
         entries: views.into_iter().filter(is_wanted).map(entry).collect(),
-        ignored_by: texts(driver.node.machines_without_dns_entries()),
+        ignored_by: texts(driver.node.access().machines_without_dns_entries()),
     }
 }
 

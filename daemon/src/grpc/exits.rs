@@ -31,7 +31,7 @@ impl api::exits_server::Exits for ControlThread {
                 driver
                     .with_host(|host, own, _| {
                         if let Some(node) = node.as_deref().filter(|_| !force) {
-                            own.select_exit(node)?;
+                            own.naming().select_exit(node)?;
                             host.check_incoming(allow_lan)?;
                         }
                         host.use_exit(node.as_deref(), allow_lan, done, own)
@@ -40,7 +40,8 @@ impl api::exits_server::Exits for ControlThread {
             })
             .await?;
         outcome.await.map_err(|_| shutting_down())?.map_err(status)?;
-        let problem = self.run(|driver| Ok(driver.node.exit().and_then(|exit| exit.problem))).await?;
+        let problem =
+            self.run(|driver| Ok(driver.node.naming().exit().and_then(|exit| exit.problem))).await?;
         let is_userspace = self.run(|driver| Ok(driver.is_userspace())).await?;
         let reply = selected.map(|exit| api::SelectExitReply {
             node: exit.name.to_string(),
@@ -60,7 +61,7 @@ impl api::exits_server::Exits for ControlThread {
 /// The exits of the network, and this machine's use of them.
 pub(super) fn exits(node: &Node, report: &Report) -> api::ListExitsReply {
     api::ListExitsReply {
-        exits: node.exits().iter().map(exit).collect(),
+        exits: node.naming().exits().iter().map(exit).collect(),
         allow_lan: report.allow_lan,
         is_exit: report.is_exit,
     }

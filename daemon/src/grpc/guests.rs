@@ -69,7 +69,7 @@ impl api::guests_server::Guests for ControlThread {
 
     async fn remove(&self, call: Request<api::RemoveGuestRequest>) -> Reply<api::RemoveGuestReply> {
         let guest = parse_node(call.into_inner().name)?;
-        let revocation = self.change(move |node, now| node.revoke_guest(&guest, now)).await?;
+        let revocation = self.change(move |node, now| node.naming_mut().revoke_guest(&guest, now)).await?;
         let name = revocation.guest.name.to_string();
         Ok(Response::new(api::RemoveGuestReply { name, warnings: removal_warnings(&revocation) }))
     }
@@ -99,13 +99,13 @@ impl NewGuests {
     pub(crate) fn review(&mut self, driver: &mut Driver) {
         for new in std::mem::take(&mut self.0) {
             let now = clock::now();
-            match driver.node.hosted_guests().values().find(|guest| guest.name == new.name) {
+            match driver.node.naming().hosted_guests().values().find(|guest| guest.name == new.name) {
                 Some(guest) if guest.v4.is_some() => {
                     drop(new.reply.send(Ok(added(driver, guest, new.full_tunnel))))
                 }
                 Some(_) if now < new.until => self.0.push(new),
                 Some(_) | None => {
-                    let _was_there = driver.node.remove_guest(&new.name, now);
+                    let _was_there = driver.node.naming_mut().remove_guest(&new.name, now);
                     let message = "no admin has assigned an IPv4 address to the guest: start an admin's machine \
                         (`hopmesh status` there shows the role), then add the guest again. If one is running, the address range may be full: \
                         remove guests, or revoke machines that are gone";
@@ -123,14 +123,14 @@ fn add(driver: &mut Driver, request: GuestRequest, full_tunnel: bool) -> Result<
             `hopmesh exit use NODE` to use one; then add the guest again",
         ));
     }
-    driver.node.add_guest(request, clock::now()).map_err(status)?;
+    driver.node.naming_mut().add_guest(request, clock::now()).map_err(status)?;
     driver.save().map_err(status)
 }
 
 /// The guests of all nodes, with the tunnel state of our own.
 pub(crate) fn guests(driver: &Driver) -> Vec<api::Guest> {
-    let hosted = driver.node.hosted_guests();
-    let own = driver.node.zone().own;
+    let hosted = driver.node.naming().hosted_guests();
+    let own = driver.node.naming().zone().own;
     let view = |guest: ZoneGuest| {
         let at = hosted.iter().find(|(_, ours)| guest.host == own && ours.name == guest.name);
         let state = at.map(|(position, _)| driver.guest_state(*position)).unwrap_or_default();
@@ -146,7 +146,7 @@ pub(crate) fn guests(driver: &Driver) -> Vec<api::Guest> {
             tx_bytes: state.tx_bytes,
         }
     };
-    driver.node.guests().into_iter().map(view).collect()
+    driver.node.naming().guests().into_iter().map(view).collect()
 }
 
 /// Everything that a guest's configuration needs.
@@ -186,14 +186,15 @@ pub(crate) fn guest_network(driver: &Driver) -> GuestNetwork {
     let mesh_prefixes = own.network_prefixes().map(|prefix| prefix.to_string());
     // The guest reaches the same subnets as this machine, through this machine.
     let reached = |view: &RouteView| matches!(view.state, RouteState::Active(_) | RouteState::Serving);
-    let subnets = driver.node.routes().into_iter().filter(reached).map(|view| view.prefix.to_string());
+    let subnets =
+        driver.node.naming().routes().into_iter().filter(reached).map(|view| view.prefix.to_string());
     let domain = names.filter(|_| !dns.is_empty()).map_or_else(String::new, |names| names.domain);
     GuestNetwork { routes: mesh_prefixes.into_iter().chain(subnets).collect(), dns, domain }
 }
 
 /// The names and addresses at which this machine can be dialled, best first, and a warning if they may not work.
 fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) {
-    let netcheck = driver.node.netcheck(clock::now());
+    let netcheck = driver.node.status().netcheck(clock::now());
     let mapped = match report.reachability.port_mapping {
         PortMappingView::Mapped { external, .. } => Some(external),
         PortMappingView::Unknown

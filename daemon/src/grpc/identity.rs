@@ -57,7 +57,7 @@ async fn proxied_caller(
 }
 
 fn who_is(node: &Node, address: IpAddr) -> Result<api::WhoIsReply, Status> {
-    let found = node.who_is(address).ok_or_else(|| {
+    let found = node.naming().who_is(address).ok_or_else(|| {
             let [v4, v6] = node.claims().network_prefixes();
             let message = format!(
                 "no machine of this network has the address {address}: mesh addresses are in {v4} and {v6}, and `hopmesh peers --wide` lists them"

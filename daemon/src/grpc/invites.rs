@@ -24,7 +24,7 @@ pub(super) fn cancel(
     now: Instant,
 ) -> Result<api::CancelInviteReply, CommandError> {
     let invite = Some(summary(node.cancel_invite(prefix, now)?));
-    let peers = node.view(now).peers;
+    let peers = node.status().view(now).peers;
     let has = |state| peers.iter().any(|peer| peer.state == state);
     let has_others = peers.iter().any(|peer| peer.state != PeerState::Revoked);
     Ok(api::CancelInviteReply { invite, is_only_here: has_others && !has(PeerState::Connected) })

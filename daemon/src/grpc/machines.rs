@@ -32,8 +32,9 @@ impl api::machines_server::Machines for ControlThread {
 }
 
 fn list(node: &Node, selector: Option<&str>) -> Result<Vec<api::Machine>, Status> {
-    let selected = selector.map(|selector| node.select_machine(selector)).transpose().map_err(status)?;
-    let mut views = node.machines(clock::now());
+    let selected =
+        selector.map(|selector| node.presence().select_machine(selector)).transpose().map_err(status)?;
+    let mut views = node.presence().machines(clock::now());
     views.retain(|view| selected.is_none_or(|ipv6| view.ipv6 == ipv6));
     Ok(views.into_iter().map(|view| machine(view, node.claims().node)).collect())
 }

@@ -25,8 +25,11 @@ impl api::membership_server::Membership for ControlThread {
         let request = parse_invite(call.into_inner())?;
         let reply = self.run(move |driver| {
             let invite = driver.invite(&request).map_err(status)?;
-            let older =
-                if request.is_ephemeral { driver.node.machines_before(Revision::SIXTH) } else { vec![] };
+            let older = if request.is_ephemeral {
+                driver.node.peering().machines_before(Revision::SIXTH)
+            } else {
+                vec![]
+            };
             Ok(api::InviteReply {
                 invite: invite.to_string(),
                 expires_unix: invite.expires_s,
@@ -60,16 +63,16 @@ impl api::membership_server::Membership for ControlThread {
 
     async fn broadcast(&self, call: Request<api::BroadcastRequest>) -> Reply<api::BroadcastReply> {
         if let Some(is_on) = call.into_inner().is_on {
-            self.change(move |node, now| node.switch_broadcast(is_on, now)).await?;
+            self.change(move |node, now| node.broadcast_mut().switch_broadcast(is_on, now)).await?;
         }
         let reply = self.run(|driver| {
             let node = &driver.node;
-            let is_on = node.is_broadcast_on();
-            let older = if is_on { node.machines_before(Revision::SEVENTH) } else { vec![] };
+            let is_on = node.broadcast().is_broadcast_on();
+            let older = if is_on { node.peering().machines_before(Revision::SEVENTH) } else { vec![] };
             Ok(api::BroadcastReply {
                 is_on,
-                takes_part: node.takes_part_in_broadcast(),
-                is_partial: node.is_broadcast_partial(),
+                takes_part: node.broadcast().takes_part_in_broadcast(),
+                is_partial: node.broadcast().is_broadcast_partial(),
                 older_machines: texts(&older),
             })
         });
@@ -213,8 +216,8 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
 }
 
 fn revoke(node: &mut Node, machine: &str, now: Instant) -> Result<api::RevokeReply, CommandError> {
-    if node.is_guest(machine) {
-        let revocation = node.revoke_guest(machine, now)?;
+    if node.naming().is_guest(machine) {
+        let revocation = node.naming_mut().revoke_guest(machine, now)?;
         return Ok(api::RevokeReply {
             node: revocation.guest.name.to_string(),
             id: String::new(),
@@ -269,7 +272,7 @@ impl Renaming {
         name: Name,
         reply: ReplySender<api::RenameReply>,
     ) {
-        if let Some(guest) = machine.filter(|machine| driver.node.is_guest(machine)) {
+        if let Some(guest) = machine.filter(|machine| driver.node.naming().is_guest(machine)) {
             let _gone = reply.send(rename_guest(driver, guest, name));
             return;
         }
@@ -303,7 +306,8 @@ impl Renaming {
 
 fn rename_guest(driver: &mut Driver, guest: &str, name: Name) -> Result<api::RenameReply, Status> {
     let node = name.to_string();
-    let former_name = driver.node.rename_guest(guest, name, clock::now()).map_err(status)?.to_string();
+    let former_name =
+        driver.node.naming_mut().rename_guest(guest, name, clock::now()).map_err(status)?.to_string();
     driver.save().map_err(status)?;
     Ok(api::RenameReply { node, former_name, ..<_>::default() })
 }

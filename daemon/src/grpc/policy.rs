@@ -47,7 +47,7 @@ impl api::policy_server::Policy for ControlThread {
             return Err(Status::failed_precondition(format!("the policy is unchanged, because {failure}")));
         }
         if !effect.is_unchanged {
-            let signed = self.change(move |node, now| node.set_policy(&files, parents, now));
+            let signed = self.change(move |node, now| node.access_mut().set_policy(&files, parents, now));
             effect.version = signed.await?.to_string();
         }
         Ok(Response::new(effect))
@@ -63,7 +63,9 @@ impl api::policy_server::Policy for ControlThread {
 
     async fn machines(&self, _: Request<api::PolicyMachinesRequest>) -> Reply<api::PolicyMachinesReply> {
         let (latest, machines) = self
-            .run(|driver| Ok((driver.node.policy().history.heads(), driver.node.machine_policies())))
+            .run(|driver| {
+                Ok((driver.node.access().policy().history.heads(), driver.node.access().machine_policies()))
+            })
             .await?;
         Ok(Response::new(api::PolicyMachinesReply {
             versions: texts(&latest),
@@ -116,7 +118,7 @@ impl api::policy_server::Policy for ControlThread {
         let tags = parse_tags(&tags)?;
         let names = texts(&tags);
         let reply = self.change(move |node, now| {
-            let name = node.tag(&machine, tags, now)?;
+            let name = node.access_mut().tag(&machine, tags, now)?;
             let warnings = node.select(&machine).map(|selected| node.demotion_warnings(&selected.node));
             Ok(api::TagReply { machine: name, tags: names, warnings: warnings.unwrap_or_default() })
         });
@@ -126,13 +128,13 @@ impl api::policy_server::Policy for ControlThread {
 
 impl ControlThread {
     async fn policy(&self) -> Result<PolicyView, Status> {
-        self.run(|driver| Ok(driver.node.policy().clone())).await
+        self.run(|driver| Ok(driver.node.access().policy().clone())).await
     }
 
     /// The inventory with all known services and the given ones. Services of other shards are looked up.
     async fn inventory(&self, services: BTreeSet<Name>) -> Result<Inventory, Status> {
         let (mut inventory, zone) =
-            self.run(|driver| Ok((driver.node.inventory(), driver.node.zone()))).await?;
+            self.run(|driver| Ok((driver.node.access().inventory(), driver.node.naming().zone()))).await?;
         // `service:*` needs all of them.
         for name in zone.services.keys().filter(|name| zone.knows(name)) {
             add_service(&mut inventory, &zone, name);
@@ -243,7 +245,7 @@ fn with_inbound_filter(
     to: &str,
     ports: Option<Ports>,
 ) -> api::AllowedReply {
-    let open = node.exposed_ports();
+    let open = node.access().exposed_ports();
     let is_open = ports.map_or(!open.is_empty(), |ports| open.union(&ports) == open);
     if !reply.is_allowed || is_open || to != node.name().as_str() {
         return reply;

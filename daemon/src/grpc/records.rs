@@ -57,13 +57,13 @@ impl api::records_server::Records for Records {
         let api::PutRecordRequest { name, value, ttl_s } = call.into_inner();
         let name = self.writable(&name)?;
         let ttl = ttl_s.map(|ttl_s| Duration::from_secs(ttl_s.into()));
-        self.write(move |node| node.put_record(&name, &value, ttl, clock::now())).await?;
+        self.write(move |node| node.directory_mut().put_record(&name, &value, ttl, clock::now())).await?;
         Ok(Response::new(api::PutRecordReply {}))
     }
 
     async fn delete(&self, call: Request<api::DeleteRecordRequest>) -> Reply<api::DeleteRecordReply> {
         let name = self.writable(&call.into_inner().name)?;
-        self.write(move |node| node.delete_record(&name, clock::now())).await?;
+        self.write(move |node| node.directory_mut().delete_record(&name, clock::now())).await?;
         Ok(Response::new(api::DeleteRecordReply {}))
     }
 
@@ -161,7 +161,7 @@ impl ControlThread {
 /// Starts to look up a name on other nodes if this one does not hold it. The result is in a later snapshot.
 fn start_lookup(node: &mut Node, name: &AppRecordName) -> Result<(), Status> {
     let busy = || Status::resource_exhausted("too many names are looked up now: try again in a moment");
-    node.find_record(name, clock::now()).then_some(()).ok_or_else(busy)
+    node.directory_mut().find_record(name, clock::now()).then_some(()).ok_or_else(busy)
 }
 
 /// The snapshots, and whether the latest one has all changes until now.
@@ -170,7 +170,7 @@ fn subscribe(driver: &Driver) -> Result<(Snapshots, bool), Status> {
         let message = format!("{READERS_MAX} programs read records already: end a watch first");
         return Err(Status::resource_exhausted(message));
     }
-    Ok((driver.snapshots.subscribe_app_records(), driver.node.has_current_app_records()))
+    Ok((driver.snapshots.subscribe_app_records(), driver.node.directory().has_current_app_records()))
 }
 
 /// A record as a message of the API.

@@ -66,7 +66,7 @@ impl api::routes_server::Routes for ControlThread {
     }
 
     async fn list(&self, _: Request<api::ListRoutesRequest>) -> Reply<api::ListRoutesReply> {
-        let routes = self.run(|driver| Ok(driver.node.routes().iter().map(route).collect())).await?;
+        let routes = self.run(|driver| Ok(driver.node.naming().routes().iter().map(route).collect())).await?;
         Ok(Response::new(api::ListRoutesReply { routes }))
     }
 }

@@ -40,7 +40,8 @@ impl api::services_server::Services for ControlThread {
         // The next job runs after the host has redirected the port, so the caller can connect at once.
         let _applied_or_busy = self.run(|_| Ok(())).await;
         if reply.url.is_some()
-            && let Err(error) = self.await_certificate(move |node, now| node.certificate(&name, now)).await?
+            && let Err(error) =
+                self.await_certificate(move |node, now| node.certificates().certificate(&name, now)).await?
         {
             let other = reply.warning.take().map(|warning| format!(" {warning}")).unwrap_or_default();
             reply.warning = Some(format!(
@@ -68,7 +69,7 @@ impl api::services_server::Services for ControlThread {
     async fn list(&self, _: Request<api::ListServicesRequest>) -> Reply<api::ListServicesReply> {
         let reply = self.run(|driver| {
             let targets = driver.services.proxy().views().map(|it| ((it.name, it.version), it.target));
-            Ok(zone::services(&driver.node.zone(), &targets.collect()))
+            Ok(zone::services(&driver.node.naming().zone(), &targets.collect()))
         });
         reply.await.map(Response::new)
     }
@@ -99,7 +100,7 @@ impl ControlThread {
 
     /// A zone that is complete for this service name.
     async fn zone_with(&self, name: &Name) -> Result<Arc<Zone>, Status> {
-        let zone = self.run(|driver| Ok(driver.node.zone())).await?;
+        let zone = self.run(|driver| Ok(driver.node.naming().zone())).await?;
         complete(zone, name, self.find(name.clone())).await
     }
 }
@@ -120,10 +121,10 @@ fn publish(
 ) -> Result<api::PublishReply, Status> {
     let definition = driver.services.for_other_program(definition);
     if definition.is_https() {
-        driver.node.may_have_certificates().map_err(certificates::unavailable)?;
+        driver.node.certificates().may_have_certificates().map_err(certificates::unavailable)?;
     }
     let addresses = driver.report().addresses.into_iter().map(|ip| SocketAddr::new(ip, definition.port));
-    let zone = driver.settings().dns.zone(driver.node.zone().network.as_str());
+    let zone = driver.settings().dns.zone(driver.node.naming().zone().network.as_str());
     let dns_name = format!("{}.{zone}", definition.name);
     driver.services.publish(&mut driver.node, definition.clone(), nodes).map_err(status)?;
     driver.save().map_err(status)?;

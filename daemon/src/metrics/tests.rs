@@ -98,7 +98,7 @@ fn text(peers: u64) -> String {
     let node = node();
     let drops = Drops::default();
     let mut events = EventCounters::default();
-    let mut view = node.view(clock::now());
+    let mut view = node.status().view(clock::now());
     view.peers = (0..peers).map(|number| peer(&view, number)).collect();
     drops.count(DropReason::BadMac1);
     let direct = Remote::udp(([192, 0, 2, 1], 7).into());
@@ -108,7 +108,7 @@ fn text(peers: u64) -> String {
     render(&Observed {
         view: &view,
         drops: &drops,
-        sent: node.sent(),
+        sent: node.peering().sent(),
         handshakes: Handshakes { initiated: 5, answered: 6 },
         events: &events,
         dns: Some(Counters { queries: 8, forward_failed: 4, upstream_invalid: 5, ..Counters::default() }),

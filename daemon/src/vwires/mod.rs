@@ -148,14 +148,14 @@ impl Vwires {
         now: Instant,
     ) -> Result<Option<u32>, Status> {
         if let Some(end) = terms.end() {
-            let path = node.vwire_path(&end.peer).ok_or_else(|| {
+            let path = node.peering().vwire_path(&end.peer).ok_or_else(|| {
                 Status::not_found(format!("{} is not a member of this network", end.peer.short()))
             })?;
             if path.is_outdated {
                 let message = format!("{} is too old for wires: upgrade Hopmesh there", path.name);
                 return Err(Status::failed_precondition(message));
             }
-            let Some(verdict) = node.check_vwire(&end, &terms.service) else { return Ok(None) };
+            let Some(verdict) = node.peering().check_vwire(&end, &terms.service) else { return Ok(None) };
             verdict.map_err(Status::permission_denied)?;
         }
         let mut next = (1..=ENDS_MAX as u32).map(|step| self.last_port.wrapping_add(step));
@@ -178,12 +178,12 @@ impl Vwires {
                 key: guest.key,
                 address: guest.address().map(IpAddr::V4),
             };
-            let position = node.add_transient_guest(request, now).map_err(status)?;
+            let position = node.naming_mut().add_transient_guest(request, now).map_err(status)?;
             self.guests.insert(position, port);
             Target::Guest(position)
         } else {
             let end = terms.end().ok_or_else(|| invalid("the number of a wire is below 2^31"))?;
-            if !node.open_vwire(&end, port, now) {
+            if !node.peering_mut().open_vwire(&end, port, now) {
                 return Err(in_use("number"));
             }
             self.known.add_end(end.peer);
@@ -265,12 +265,12 @@ impl Vwires {
         match end.target {
             Target::Guest(position) => _ = self.guests.remove(&position),
             Target::Local(end) | Target::Remote(end) => {
-                node.close_vwire(&end);
+                node.peering_mut().close_vwire(&end);
                 self.known.remove_end(end.peer);
             }
         }
         if let Role::Guest(guest) = &end.terms.role {
-            let _removed_before = node.remove_guest(&guest.name, clock::now());
+            let _removed_before = node.naming_mut().remove_guest(&guest.name, clock::now());
         }
     }
 

@@ -89,7 +89,7 @@ impl Vwires {
         let mut visible = BTreeSet::new();
         let shown = |path: &VwirePath| (path.name.clone(), path.mtu(false));
         for (id, peer) in &mut self.known.peers {
-            match node.vwire_path(id) {
+            match node.peering().vwire_path(id) {
                 path if path == peer.path => {}
                 None => _ = gone.insert(*id),
                 Some(path) => {
@@ -107,7 +107,7 @@ impl Vwires {
     }
 
     fn review_policy(&mut self, node: &mut Node) {
-        let table = (!node.policy().document.allows_all()).then(|| node.policy_table());
+        let table = (!node.access().policy().document.allows_all()).then(|| node.access().policy_table());
         let before = std::mem::replace(&mut self.known.policy, table.clone());
         if table.is_none_or(|table| before.is_some_and(|before| Arc::ptr_eq(&before, &table))) {
             return;
@@ -116,7 +116,10 @@ impl Vwires {
         let denied = self.ends.values().filter_map(|End { port, terms, .. }| {
             let end = terms.end()?;
             let verdict = verdicts.entry((end.peer, end.address.is_endpoint(), &terms.service));
-            Some((*port, verdict.or_insert_with(|| node.check_vwire(&end, &terms.service)).clone()?.err()?))
+            Some((
+                *port,
+                verdict.or_insert_with(|| node.peering().check_vwire(&end, &terms.service)).clone()?.err()?,
+            ))
         });
         for (port, why) in denied.collect::<Vec<_>>() {
             self.close(port, &why, node);
@@ -126,7 +129,7 @@ impl Vwires {
     pub(crate) fn review_guests(&mut self, network: GuestNetwork, node: &mut Node) {
         let is_new_network = network != self.known.guest_network;
         self.known.guest_network = network;
-        let hosted = node.hosted_guests();
+        let hosted = node.naming().hosted_guests();
         for (position, port) in self.guests.clone() {
             let Some((hosted, end)) = hosted.get(&position).zip(self.ends.get_mut(&slot_of(port))) else {
                 self.close(port, "its guest was removed", node);

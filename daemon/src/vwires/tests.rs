@@ -74,7 +74,9 @@ fn a_new_policy_closes_and_refuses_the_vwires_that_it_forbids() {
         vwires.open(terms(&node, id, number, None), &mut node, now).unwrap();
     }
     let rules = "default = 'deny'\n[[allow]]\nfrom = 'node:a'\nto = ['wire:*', 'offer:db']\n";
-    node.set_policy(&[(policy::files::RULES.to_owned(), rules.to_owned())].into(), vec![], now).unwrap();
+    node.access_mut()
+        .set_policy(&[(policy::files::RULES.to_owned(), rules.to_owned())].into(), vec![], now)
+        .unwrap();
     let _published = node.snapshot();
     vwires.invalidate();
     vwires.review(&mut node, now);

@@ -78,7 +78,7 @@ impl Hostile {
     /// Advertises addresses as its own. The node signs them in its member record, which every node receives.
     pub fn announce(&mut self, addresses: &[SocketAddr]) {
         let candidates = addresses.iter().filter_map(|address| Candidate::new(*address)).collect();
-        self.node.handle_candidates(candidates, Instant::now());
+        self.node.peering_mut().handle_candidates(candidates, Instant::now());
         self.poll();
     }
 
@@ -106,7 +106,7 @@ impl Hostile {
     /// The other nodes, as a normal node lists them.
     #[must_use]
     pub fn peers(&self) -> Vec<PeerView> {
-        self.node.view(Instant::now()).peers
+        self.node.status().view(Instant::now()).peers
     }
 
     /// The credentials of the node `name`, from its member record.

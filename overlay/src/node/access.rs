@@ -5,22 +5,34 @@
 //! handle_inventory, handle_rego ──────────────────┴─▶ filter_for(peer)
 //! ```
 //!
+//! `commands` and `dns` change the policy, `reports` tells admins which one each machine applies, and `inbound` keeps the
+//! owner's own filter.
+//!
 //! A missing policy **must never** open the node. The number of the latest version is stored with the membership, and a
 //! joiner gets it with its credential. While the records contain only older versions, the node keeps the rules that it
 //! has, or denies everything if it has none.
 
+mod commands;
+mod dns;
 mod enforcement;
+mod inbound;
 mod rego;
+mod reports;
 
 pub use enforcement::add_service;
 pub(super) use enforcement::{Placement, inventory, traffic_to};
+pub use inbound::Exposure;
 pub use rego::RegoRequest;
+pub use reports::MachinePolicy;
+pub(super) use reports::key_of_report;
 
+use super::Node;
 use super::WaitReason;
 use crate::limits::{POLICY_HANDOVER, REJECTION_INTERVAL, RESET_DELAY};
 use crate::members::Members;
 use crate::random::Random;
 use enforcement::Enforcement;
+use inbound::InboundState;
 use policy::dns::Entries;
 use policy::files::{self, RULES};
 use policy::limits::FLOW_AGE_INTERVAL;
@@ -36,6 +48,17 @@ use wire::{Kind, NodeId, Record, Revision};
 
 /// The number of the first version of a policy.
 const FIRST_VERSION: u64 = 1;
+
+/// The commands and inputs for the access policy and the inbound filter, from [`Node::access_mut`].
+pub struct AccessCommands<'a> {
+    pub(super) node: &'a mut Node,
+}
+
+/// The queries for the access policy and the inbound filter, from [`Node::access`].
+#[derive(Clone, Copy)]
+pub struct AccessQueries<'a> {
+    pub(super) node: &'a Node,
+}
 
 /// The policy of a node at one moment.
 #[derive(Debug, Clone, Default)]
@@ -79,6 +102,7 @@ pub(super) struct Access {
     next_aging: Instant,
     /// Before this time, forbidden connections are not reset.
     resets_from: Instant,
+    pub(super) inbound: InboundState,
 }
 
 impl Access {
@@ -103,6 +127,7 @@ impl Access {
             refill_due: None,
             next_aging: now + FLOW_AGE_INTERVAL,
             resets_from: now + RESET_DELAY,
+            inbound: InboundState::new(now),
         }
     }
 

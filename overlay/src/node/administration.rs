@@ -225,7 +225,7 @@ impl Node {
     pub fn recover(&mut self, keys: &[RecoveryKey], now: Instant) -> Result<Selected, CommandError> {
         let own = self.with_membership(|membership, context| membership.recover(keys, context), now)?;
         self.log_action(Verb::RecoveredRootKey.of_network(), now);
-        self.report_machine(now);
+        self.presence_mut().report_machine(now);
         Ok(own)
     }
 }

@@ -24,6 +24,17 @@ pub(crate) const BROADCAST_FILE: &str = "broadcast";
 /// Its trimmed text. Any other means off, so that a later revision can add restrictions.
 pub(crate) const BROADCAST_ON: &str = "on";
 
+/// The commands and inputs for broadcast and multicast, from [`Node::broadcast_mut`].
+pub struct BroadcastCommands<'a> {
+    pub(super) node: &'a mut Node,
+}
+
+/// The queries for broadcast and multicast, from [`Node::broadcast`].
+#[derive(Clone, Copy)]
+pub struct BroadcastQueries<'a> {
+    pub(super) node: &'a Node,
+}
+
 /// The state of broadcast on this node.
 #[derive(Default)]
 pub(super) struct Broadcasts {
@@ -42,114 +53,118 @@ struct Staged {
     until: Instant,
 }
 
-impl Node {
-    /// Whether an admin has switched broadcast on. False while this node has no policy.
-    #[must_use]
-    pub fn is_broadcast_on(&self) -> bool {
-        let text = self.policy().files.as_ref().and_then(|files| files.get(BROADCAST_FILE));
-        text.is_some_and(|text| text.trim() == BROADCAST_ON)
-    }
-
-    /// Whether this node sends and accepts broadcasts.
-    #[must_use]
-    pub fn takes_part_in_broadcast(&self) -> bool {
-        self.is_broadcast_on() && !self.broadcasts.is_refused && !self.membership.is_public()
-    }
-
-    /// Whether the network is so large that broadcasts use only the sessions that are open.
-    #[must_use]
-    pub fn is_broadcast_partial(&self) -> bool {
-        self.routes_in_use().broadcast_peers.len() > BROADCAST_DIALLED_MAX
-    }
-
+impl BroadcastCommands<'_> {
     /// Switches broadcast on or off, for the whole network.
     ///
     /// # Errors
     /// [`CommandError`]; the setting is unchanged.
     pub fn switch_broadcast(&mut self, is_on: bool, now: Instant) -> Result<(), CommandError> {
-        self.membership.must_be_admin()?;
-        let policy = self.policy().clone();
+        self.node.membership.must_be_admin()?;
+        let policy = self.node.access().policy().clone();
         // A new version would replace rules that we have never seen.
         let current = policy.files.filter(|_| !policy.is_outdated).ok_or(CommandError::PolicyMissing)?;
-        if self.is_broadcast_on() != is_on {
+        if self.node.broadcast().is_broadcast_on() != is_on {
             let changed = files::with(&current, BROADCAST_FILE, if is_on { "on\n" } else { "" });
-            self.set_policy(&changed, policy.history.heads(), now)?;
+            self.node.access_mut().set_policy(&changed, policy.history.heads(), now)?;
         }
         Ok(())
     }
 
     /// Sets whether the machine's owner lets it take part in broadcast.
     pub fn handle_broadcast_consent(&mut self, is_given: bool) {
-        self.broadcasts.is_refused = !is_given;
-        self.naming.outdate_routes();
+        self.node.broadcasts.is_refused = !is_given;
+        self.node.naming.outdate_routes();
     }
 
     /// Handles a packet for which the fast path has returned [`crate::fastpath::Outbound::Broadcast`].
     pub fn handle_broadcast(&mut self, bytes: Vec<u8>, now: Instant) {
         let Ok(packet) = Packet::parse(&bytes) else { return };
-        let may_dial = !self.is_broadcast_partial();
+        let may_dial = !self.node.broadcast().is_broadcast_partial();
         let is_reachable = |peer: &&Peer| match peer.state(now) {
             PeerState::Connected => true,
             PeerState::Idle | PeerState::Connecting => may_dial,
             PeerState::Offline | PeerState::Revoked => false,
         };
-        let peers = &self.transport.peers;
-        let members = self.routes_in_use().broadcast_peers.keys();
+        let peers = &self.node.transport.peers;
+        let members = self.node.routes_in_use().broadcast_peers.keys();
         let members = members.filter_map(|position| peers.get(&peers.at(*position)?));
-        let members = members.filter(is_reachable).filter(|peer| !self.predates_broadcast(peer));
-        let allowed = members.filter(|peer| self.release_copy(packet, &bytes, peer));
+        let members =
+            members.filter(is_reachable).filter(|peer| !self.node.broadcast().predates_broadcast(peer));
+        let allowed = members.filter(|peer| self.node.broadcast().release_copy(packet, &bytes, peer));
         let receivers: Vec<NodeId> = allowed.map(|peer| peer.node).collect();
 
         let cost = (receivers.len() as u32).max(BROADCAST_COPIES_PER_SECOND / BROADCASTS_PER_SECOND);
-        if !self.broadcasts.copies.take(cost, BROADCAST_COPIES_PER_SECOND, now) {
-            return self.drops.count(DropReason::BroadcastBudget);
+        if !self.node.broadcasts.copies.take(cost, BROADCAST_COPIES_PER_SECOND, now) {
+            return self.node.drops.count(DropReason::BroadcastBudget);
         }
         for node in &receivers {
-            if self.transport.peers.get(node).is_some_and(|peer| peer.state(now) == PeerState::Idle)
-                && let Some(peer) = self.transport.peers.get_mut(node)
+            if self.node.transport.peers.get(node).is_some_and(|peer| peer.state(now) == PeerState::Idle)
+                && let Some(peer) = self.node.transport.peers.get_mut(node)
             {
                 peer.need_session(now);
             }
         }
-        self.broadcasts.staged.push_back(Staged { packet, bytes, receivers, until: now + STAGED_LIFE });
+        self.node.broadcasts.staged.push_back(Staged { packet, bytes, receivers, until: now + STAGED_LIFE });
         self.send_broadcasts(now);
-        if self.broadcasts.staged.len() > BROADCASTS_STAGED_MAX {
-            self.broadcasts.staged.pop_front();
-            self.drops.count(DropReason::StagedFull);
+        if self.node.broadcasts.staged.len() > BROADCASTS_STAGED_MAX {
+            self.node.broadcasts.staged.pop_front();
+            self.node.drops.count(DropReason::StagedFull);
         }
     }
 
     /// Sends the staged packets to the receivers that have a session. An expired packet needs no deadline: it is
     /// dropped before it could be sent.
     pub(super) fn send_broadcasts(&mut self, now: Instant) {
-        if self.broadcasts.staged.is_empty() {
+        if self.node.broadcasts.staged.is_empty() {
             return;
         }
-        if self.tables_are_old() {
-            self.publish_tables();
+        if self.node.tables_are_old() {
+            self.node.publish_tables();
         }
-        let mut all = std::mem::take(&mut self.broadcasts.staged);
+        let mut all = std::mem::take(&mut self.node.broadcasts.staged);
         all.retain(|staged| now < staged.until);
         for Staged { packet, bytes, receivers, .. } in &mut all {
-            let peers = &self.transport.peers;
-            let is_ready = |node: &mut NodeId| peers.get(node).is_some_and(|it| self.transport.can_send(it));
+            let peers = &self.node.transport.peers;
+            let is_ready =
+                |node: &mut NodeId| peers.get(node).is_some_and(|it| self.node.transport.can_send(it));
             let ready = receivers.extract_if(.., is_ready).filter_map(|node| peers.get(&node));
             let current = ready.filter(|peer| peer.revision() >= Some(Revision::SEVENTH));
             // The policy may have changed while the packet waited.
-            let allowed = current.filter(|peer| self.release_copy(*packet, bytes, peer));
+            let allowed = current.filter(|peer| self.node.broadcast().release_copy(*packet, bytes, peer));
             let peers: Vec<usize> = allowed.map(|peer| peer.position).collect();
             if !peers.is_empty() {
-                self.outputs.push_back(Output::Broadcast { packet: bytes.clone(), peers });
+                self.node.outputs.push_back(Output::Broadcast { packet: bytes.clone(), peers });
             }
         }
         all.retain(|staged| !staged.receivers.is_empty());
-        self.broadcasts.staged = all;
+        self.node.broadcasts.staged = all;
+    }
+}
+
+impl BroadcastQueries<'_> {
+    /// Whether an admin has switched broadcast on. False while this node has no policy.
+    #[must_use]
+    pub fn is_broadcast_on(self) -> bool {
+        let text = self.node.access().policy().files.as_ref().and_then(|files| files.get(BROADCAST_FILE));
+        text.is_some_and(|text| text.trim() == BROADCAST_ON)
+    }
+
+    /// Whether this node sends and accepts broadcasts.
+    #[must_use]
+    pub fn takes_part_in_broadcast(self) -> bool {
+        self.is_broadcast_on() && !self.node.broadcasts.is_refused && !self.node.membership.is_public()
+    }
+
+    /// Whether the network is so large that broadcasts use only the sessions that are open.
+    #[must_use]
+    pub fn is_broadcast_partial(self) -> bool {
+        self.node.routes_in_use().broadcast_peers.len() > BROADCAST_DIALLED_MAX
     }
 
     /// Whether a peer is known to be too old. Without a session, its report counts first: an upgrade replaces that, but
     /// not our memory of the last handshake.
-    fn predates_broadcast(&self, peer: &Peer) -> bool {
-        let reported = || Revision::new(self.held_report(peer.node)?.revision);
+    fn predates_broadcast(self, peer: &Peer) -> bool {
+        let reported = || Revision::new(self.node.access().held_report(peer.node)?.revision);
         let in_handshake = peer.revisions.map(|revisions| revisions.highest());
         let revision = peer.revision().or_else(reported).or(in_handshake);
         revision.is_some_and(|revision| revision < Revision::SEVENTH)
@@ -158,21 +173,25 @@ impl Node {
     /// Whether a peer may see a packet. If so, the filters may accept its replies from now on.
     ///
     /// Unlike for unicast, the sender asks the policy too: no program has chosen this receiver, which may ignore the rules.
-    fn release_copy(&self, mut copy: Packet, bytes: &[u8], peer: &Peer) -> bool {
-        let routes = self.routes_in_use();
+    fn release_copy(self, mut copy: Packet, bytes: &[u8], peer: &Peer) -> bool {
+        let routes = self.node.routes_in_use();
         let Some(addresses) = routes.broadcast_peers.get(&peer.position) else { return false };
         copy.destination = addresses.of(copy.source);
         let is_allowed = routes.permits(copy.destination, peer.position)
-            && self.access.filter_for(&peer.node).is_none_or(|filter| filter.release_broadcast(&copy, bytes));
-        if is_allowed && let Some(filter) = &self.inbound.filter {
+            && self
+                .node
+                .access
+                .filter_for(&peer.node)
+                .is_none_or(|filter| filter.release_broadcast(&copy, bytes));
+        if is_allowed && let Some(filter) = &self.node.access.inbound.filter {
             filter.note_broadcast(&copy, bytes);
         }
         is_allowed
     }
 
     /// Adds the broadcast address and the invited members to the workers' routes.
-    pub(super) fn add_broadcast_routes(&self, routes: &mut Routes) {
-        let range = self.members().range();
+    pub(super) fn add_broadcast_routes(self, routes: &mut Routes) {
+        let range = self.node.members().range();
         // A /31 or /32 has no broadcast address (RFC 3021).
         routes.broadcast_address = (range.prefix_len() < 31).then(|| range.broadcast().into());
         if !self.takes_part_in_broadcast() {
@@ -180,8 +199,8 @@ impl Node {
         }
         let entry = |claims: &Claims| {
             let addresses = ByFamily { v4: IpAddr::V4(claims.ipv4.addr()), v6: IpAddr::V6(claims.ipv6()) };
-            Some((self.transport.peers.get(&claims.node)?.position, addresses))
+            Some((self.node.transport.peers.get(&claims.node)?.position, addresses))
         };
-        routes.broadcast_peers = self.members().invited().filter_map(entry).collect();
+        routes.broadcast_peers = self.node.members().invited().filter_map(entry).collect();
     }
 }

@@ -7,6 +7,7 @@
 //! `requesting` asks for what is missing or old, `issuing` answers, `store` verifies and keeps the answers, and `status`
 //! explains what is missing. Only public keys are ever sent.
 
+mod commands;
 mod issuing;
 mod requesting;
 mod status;
@@ -15,6 +16,7 @@ mod store;
 pub use status::CertificateError;
 pub use store::{Certificate, SavedCertificates};
 
+use super::Node;
 use super::naming::Naming;
 use crate::limits::{CERTIFICATE_LIFE_DAYS, CERTIFICATE_MESSAGE_RATE, CERTIFICATE_RETRY};
 use crate::members::Members;
@@ -27,6 +29,17 @@ use store::{Leaf, Store};
 use wire::certificate::{CertificateMessage, Refusal, Subject};
 use wire::limiter::TokenBucket;
 use wire::{Claims, Name, NodeId, Revision, Shard};
+
+/// The commands and inputs for HTTPS certificates, from [`Node::certificates_mut`].
+pub struct CertificatesCommands<'a> {
+    pub(super) node: &'a mut Node,
+}
+
+/// The queries for HTTPS certificates, from [`Node::certificates`].
+#[derive(Clone, Copy)]
+pub struct CertificatesQueries<'a> {
+    pub(super) node: &'a Node,
+}
 
 /// The state of other components that this one reads.
 pub(super) struct Context<'a> {

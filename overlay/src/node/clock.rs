@@ -15,6 +15,17 @@ use std::time::Instant;
 use wire::credential::CLOCK_SKEW_S;
 use wire::{Claims, NodeId};
 
+/// The commands and inputs for the wall clock, from [`Node::clock_mut`].
+pub struct ClockCommands<'a> {
+    pub(super) node: &'a mut Node,
+}
+
+/// The queries for the wall clock, from [`Node::clock`].
+#[derive(Clone, Copy)]
+pub struct ClockQueries<'a> {
+    pub(super) node: &'a Node,
+}
+
 /// The time that a wall clock showed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClockReading {
@@ -71,53 +82,58 @@ struct Vote {
 }
 
 impl Node {
-    /// Notes the system clock, in seconds since 1970. Sessions and timers use monotonic time, so it does not affect them.
-    pub fn handle_wall_clock(&mut self, unix_s: u64, now: Instant) {
-        let is_step = unix_s.abs_diff(self.clock.system_s(now)) > CLOCK_STEP_S;
-        self.clock.system = ClockReading { unix_s, at: now };
-        if is_step {
-            // The clock was set, or the machine has slept. Our readings of other clocks are then as outdated as their
-            // readings of ours.
-            self.clock.correction_s = 0;
-            self.transport.peers.compare_clocks_again(now);
-            self.naming.renew_services(now);
-        }
-    }
-
     /// The network time, in seconds since 1970.
     pub(super) fn unix_s(&self, now: Instant) -> u64 {
         self.clock.unix_s(now)
     }
+}
 
-    /// How far a peer's clock is ahead of our system clock, in seconds, by its latest reading.
-    pub(super) fn clock_ahead_s(&self, peer: &Peer, now: Instant) -> Option<i64> {
-        peer.clock?.extrapolate(now).checked_signed_diff(self.clock.system_s(now))
+impl ClockCommands<'_> {
+    /// Notes the system clock, in seconds since 1970. Sessions and timers use monotonic time, so it does not affect them.
+    pub fn handle_wall_clock(&mut self, unix_s: u64, now: Instant) {
+        let is_step = unix_s.abs_diff(self.node.clock.system_s(now)) > CLOCK_STEP_S;
+        self.node.clock.system = ClockReading { unix_s, at: now };
+        if is_step {
+            // The clock was set, or the machine has slept. Our readings of other clocks are then as outdated as their
+            // readings of ours.
+            self.node.clock.correction_s = 0;
+            self.node.transport.peers.compare_clocks_again(now);
+            self.node.naming.renew_services(now);
+        }
     }
 
     /// Votes again if a handshake has shown that a peer disagrees with the network time.
     pub(super) fn handle_clock_reading(&mut self, node: &NodeId, now: Instant) {
-        let ahead_s = self.transport.peers.get(node).and_then(|peer| self.clock_ahead_s(peer, now));
-        if ahead_s.is_some_and(|ahead_s| !agree(ahead_s, self.clock.correction_s)) {
+        let ahead_s =
+            self.node.transport.peers.get(node).and_then(|peer| self.node.clock().clock_ahead_s(peer, now));
+        if ahead_s.is_some_and(|ahead_s| !agree(ahead_s, self.node.clock.correction_s)) {
             self.review_clock(now);
         }
     }
 
     /// Determines the network time.
     pub(super) fn review_clock(&mut self, now: Instant) {
-        let correction_s = correction_s(self.votes(now));
-        let before_s = std::mem::replace(&mut self.clock.correction_s, correction_s);
+        let correction_s = correction_s(self.node.clock().votes(now));
+        let before_s = std::mem::replace(&mut self.node.clock.correction_s, correction_s);
         if before_s.abs_diff(correction_s) > CLOCK_STEP_S {
             // Other nodes have dropped the leases that we signed with the wrong date.
-            self.naming.renew_services(now);
+            self.node.naming.renew_services(now);
         }
+    }
+}
+
+impl ClockQueries<'_> {
+    /// How far a peer's clock is ahead of our system clock, in seconds, by its latest reading.
+    pub(super) fn clock_ahead_s(self, peer: &Peer, now: Instant) -> Option<i64> {
+        peer.clock?.extrapolate(now).checked_signed_diff(self.node.clock.system_s(now))
     }
 
     /// Our own vote, and those of the peers with a recent handshake. Anyone can become a public member, so those count
     /// only for another public member that has no invited peer.
-    fn votes(&self, now: Instant) -> Vec<Vote> {
-        let members = self.members();
+    fn votes(self, now: Instant) -> Vec<Vote> {
+        let members = self.node.members();
         let vote = |claims: &Claims, ahead_s: i64| {
-            let unix_s = self.clock.system_s(now).saturating_add_signed(ahead_s);
+            let unix_s = self.node.clock.system_s(now).saturating_add_signed(ahead_s);
             let is_plausible = unix_s.saturating_add(CLOCK_SKEW_S) >= claims.not_before_s;
             Vote { ahead_s, is_plausible, precedence: claims.precedence() }
         };
@@ -127,9 +143,9 @@ impl Node {
             let claims = members.credentials(&peer.node).filter(|claims| !claims.roles.is_provisional)?;
             (is_recent && ahead_s.unsigned_abs() <= CLOCK_ERROR_S_MAX).then_some((claims, ahead_s))
         };
-        let readings = self.transport.peers.values().filter_map(reading);
+        let readings = self.node.transport.peers.values().filter_map(reading);
         let (public, invited): (Vec<_>, Vec<_>) = readings.partition(|(claims, _)| claims.roles.is_public());
-        let voters = if invited.is_empty() && self.membership.is_public() { public } else { invited };
+        let voters = if invited.is_empty() && self.node.membership.is_public() { public } else { invited };
         let own = (members.own().claims(), 0);
         voters.into_iter().chain([own]).map(|(claims, ahead_s)| vote(claims, ahead_s)).collect()
     }

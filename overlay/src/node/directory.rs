@@ -11,12 +11,14 @@
 //! * `sync` compares records with peers and finds those that got lost.
 //! * `sharding` decides which shard this node holds, and `lookup` queries the nodes of other shards.
 //! * `app_records` publishes records of other programs, and `log` the entries of the event log.
+//! * `commands` contains the public functions.
 //! * `peers` stores the state of each peer, and keeps unlisted members of an open network at the edge of the gossip.
 //!
 //! The directory reads the content of a record only to decide how to store and forward it. The other components apply
 //! it. It must not call them: [`Context`] contains everything that it reads from them.
 
 mod app_records;
+mod commands;
 mod ephemeral;
 mod gossip;
 mod leases;
@@ -31,6 +33,7 @@ mod sync;
 pub use app_records::AppRecordError;
 pub(super) use lookup::LookupAnswer;
 
+use super::Node;
 use super::WaitReason;
 use crate::app_record::{AppRecords, OwnAppRecord};
 use crate::drops::DropReason;
@@ -54,6 +57,17 @@ use sync::Sync;
 use wire::control::Message;
 use wire::record::{Content, Key};
 use wire::{Kind, Name, NodeId, Record, Revision};
+
+/// The commands and inputs for application records and lookups, from [`Node::directory_mut`].
+pub struct DirectoryCommands<'a> {
+    pub(super) node: &'a mut Node,
+}
+
+/// The queries for application records and lookups, from [`Node::directory`].
+#[derive(Clone, Copy)]
+pub struct DirectoryQueries<'a> {
+    pub(super) node: &'a Node,
+}
 
 /// The state of the other components, as far as the directory reads it.
 pub(super) struct Context<'a> {

@@ -59,7 +59,7 @@ impl Node {
         self.with_membership(|membership, _| membership.forget_ephemeral(&node, now), now);
         self.with_directory(|directory, _| directory.forget_ephemeral(node, now), now);
         self.peering.link_states.forget(node);
-        self.forget_sightings(&node, now);
+        self.presence_mut().forget_sightings(&node, now);
         self.forget_offers(node, now);
         self.with_peering(|peering, context| peering.forget_peer(&node, context.transport, now), now);
     }

@@ -48,7 +48,7 @@ impl Node {
     /// [`CommandError`]; the state is unchanged.
     pub fn invite(&mut self, request: &InviteRequest, now: Instant) -> Result<Invite, CommandError> {
         let invite = self.with_membership(|membership, context| membership.invite(request, context), now)?;
-        Ok(Invite { endpoints: self.invite_endpoints(), ..invite })
+        Ok(Invite { endpoints: self.peering().invite_endpoints(), ..invite })
     }
 
     /// Removes an invite whose state file could not be written.
@@ -77,7 +77,7 @@ impl Node {
     /// # Errors
     /// [`CommandError::PolicyMissing`].
     pub fn allows_provisional(&self) -> Result<bool, CommandError> {
-        let files = self.policy().files.as_ref().ok_or(CommandError::PolicyMissing)?;
+        let files = self.access().policy().files.as_ref().ok_or(CommandError::PolicyMissing)?;
         Ok(!files.contains_key(PROVISIONAL_OFF))
     }
 
@@ -90,9 +90,10 @@ impl Node {
         if self.allows_provisional()? == is_allowed {
             return Ok(());
         }
-        let current = self.policy().files.clone().unwrap_or_default();
+        let current = self.access().policy().files.clone().unwrap_or_default();
         let files = files::with(&current, PROVISIONAL_OFF, if is_allowed { "" } else { "yes\n" });
-        self.set_policy(&files, self.policy().history.heads(), now).map(drop)
+        let parents = self.access.policy().history.heads();
+        self.access_mut().set_policy(&files, parents, now).map(drop)
     }
 
     /// Applies a record about an invite.

@@ -44,7 +44,7 @@ impl Node {
             credentials: chains.map(credential).collect(),
             revocations: registry.of_kind(Kind::Revocation).cloned().collect(),
             statements: of_invites.chain(others.filter_map(Statement::of_record)).collect(),
-            policies: self.policy().history.clone(),
+            policies: self.access().policy().history.clone(),
         })
     }
 

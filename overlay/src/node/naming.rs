@@ -10,29 +10,39 @@
 //! * `removed_guests` keeps out the guests that an admin has removed.
 //! * `zone` turns all names into a DNS zone.
 //! * `routes` chooses the router of each subnet and the exit, `exit_budgets` divides the rate of this exit.
+//! * `reservations` derives the names that not every member may claim.
+//! * `commands`, `guest_removal` and `whois` contain the public functions.
 //! * `steps` does the work that has a deadline.
 //!
 //! Naming **must never** change the state of another component: [`Context`] contains everything that it reads.
 
 mod attesting;
+mod commands;
 mod exit_budgets;
+mod guest_removal;
 mod guests;
 mod names;
 mod publishing;
 mod removed_guests;
+mod reservations;
 mod routes;
 mod services;
 mod steps;
+mod whois;
 mod zone;
 
 pub use exit_budgets::ExitParams;
+pub use guest_removal::GuestRevocation;
+pub use reservations::WorkloadHead;
 pub(super) use routes::RouteChanges;
 pub use routes::{
     Consent, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes, RouteRefusal, RouteState,
     RouteView, RouterView,
 };
 pub use services::{NameStatus, PublishError};
+pub use whois::WhoIs;
 
+use super::Node;
 use crate::guest::{Guest, HostedGuests};
 use crate::members::Members;
 use crate::node::Event;
@@ -54,6 +64,17 @@ use steps::Step;
 use wire::record::{Content, Key};
 use wire::{Claims, GuestKey, Kind, Name, NodeId, Record, Shard, ShardKey};
 use zone::ZoneState;
+
+/// The commands and inputs for services, guests, routes and exits, from [`Node::naming_mut`].
+pub struct NamingCommands<'a> {
+    pub(super) node: &'a mut Node,
+}
+
+/// The queries for services, guests, routes and exits, from [`Node::naming`].
+#[derive(Clone, Copy)]
+pub struct NamingQueries<'a> {
+    pub(super) node: &'a Node,
+}
 
 /// The state of the other components, as far as naming reads it.
 #[derive(Clone, Copy)]
@@ -156,6 +177,7 @@ pub(super) struct Naming {
     /// The guests that admins have removed, by their host's IPv6 mesh address and their key, with their IPv4 addresses.
     removed_guests: BTreeMap<(Ipv6Addr, GuestKey), Option<Ipv4Addr>>,
     zone: ZoneState,
+    workloads: reservations::Workloads,
     subnets: Subnets,
     exit_budgets: ExitBudgets,
     /// Whether the workers need new routes.
@@ -183,6 +205,7 @@ impl Naming {
             hosting: Hosting::new(guests),
             removed_guests: BTreeMap::new(),
             zone: ZoneState::new(zone, now),
+            workloads: reservations::Workloads::default(),
             subnets: Subnets::default(),
             exit_budgets: ExitBudgets::new(exit),
             routes_are_old: true,

@@ -44,7 +44,7 @@ impl Node {
     pub fn link(&mut self, now: Instant) -> Result<Invite, CommandError> {
         self.must_be_open()?;
         let link = self.with_membership(|membership, context| membership.link(context), now);
-        Ok(Invite { endpoints: self.invite_endpoints(), ..link })
+        Ok(Invite { endpoints: self.peering().invite_endpoints(), ..link })
     }
 
     /// The state of admission.
@@ -53,7 +53,7 @@ impl Node {
     /// [`CommandError::NotOpen`] and [`CommandError::PolicyMissing`].
     pub fn admission(&self) -> Result<AdmissionView, CommandError> {
         self.must_be_open()?;
-        self.policy().files.as_ref().ok_or(CommandError::PolicyMissing)?;
+        self.access().policy().files.as_ref().ok_or(CommandError::PolicyMissing)?;
         let Settings { is_open, limit, .. } = *self.membership.settings();
         let places = self.membership.share().map_or(0, |share| share.places);
         Ok(AdmissionView { is_open, limit, places, places_taken: self.membership.places_taken() })
@@ -95,17 +95,20 @@ impl Node {
         if settings == self.membership.settings() {
             return Ok(());
         }
-        let mut files = self.policy().files.as_deref().cloned().ok_or(CommandError::PolicyMissing)?;
+        let mut files =
+            self.access().policy().files.as_deref().cloned().ok_or(CommandError::PolicyMissing)?;
         settings.write(&mut files);
-        self.set_policy(&files, self.policy().history.heads(), now).map(drop)
+        let parents = self.access.policy().history.heads();
+        self.access_mut().set_policy(&files, parents, now).map(drop)
     }
 
     /// Signs the first policy of a new open network, or renews a lease that has run out while we were off.
     pub(super) fn start_open_network(&mut self, now: Instant) {
         let members = self.members();
         if members.is_open() && members.network.root.is_some() && members.network.policy_number.is_none() {
+            let policy = first_policy(self.identity.node());
             // Without a policy, the node denies everything, admits no machine, and reports that in its status.
-            let _ = self.set_policy(&first_policy(self.identity.node()), vec![], now);
+            let _ = self.access_mut().set_policy(&policy, vec![], now);
         }
         self.review_lease(now);
     }
@@ -128,7 +131,7 @@ impl Node {
     /// its pool is free.
     pub(super) fn assign_pools(&mut self, now: Instant) {
         let members = self.members();
-        if !members.is_open() || members.network.root.is_none() || self.policy().is_outdated {
+        if !members.is_open() || members.network.root.is_none() || self.access().policy().is_outdated {
             return;
         }
         let mut settings = self.membership.settings().clone();
@@ -147,7 +150,7 @@ impl Node {
 
     pub(super) fn review_lease(&mut self, now: Instant) {
         if self.membership.is_public() {
-            let publisher = self.published_services().next().map(|_| Listing::Publisher);
+            let publisher = self.naming().published_services().next().map(|_| Listing::Publisher);
             let can_be_uplink =
                 self.peering.relay.is_enabled() && self.peering.reachability().may_be_dialled();
             let listing = publisher.or(can_be_uplink.then_some(Listing::Uplink));

@@ -27,7 +27,7 @@ pub enum Output {
         ttl: Option<u8>,
     },
     /// Send an unfragmented UDP datagram, to measure the path MTU. If the host knows that it is too long, call
-    /// [`super::Node::handle_refused`].
+    /// [`crate::PeeringCommands::handle_refused`].
     TransmitWhole {
         /// Destination.
         remote: Remote,
@@ -40,7 +40,7 @@ pub enum Output {
     },
     /// Set the MTU of the interface, in bytes.
     InterfaceMtu(u16),
-    /// Open a TCP stream to this address, then call [`super::Node::handle_stream_opened`].
+    /// Open a TCP stream to this address, then call [`crate::PeeringCommands::handle_stream_opened`].
     Dial(StreamAddress),
     /// Close a stream that another node opened.
     CloseStream(u32),
@@ -60,7 +60,7 @@ pub enum Output {
     },
     /// Send this datagram to the multicast group on the host's local networks.
     Beacon(Vec<u8>),
-    /// Send a request to the DHT, and pass its results to [`super::Node::handle_dht`].
+    /// Send a request to the DHT, and pass its results to [`crate::PeeringCommands::handle_dht`].
     Dht(super::DhtRequest),
     /// Give this snapshot to the workers before any later output is carried out.
     Publish(Arc<Tables>),
@@ -92,7 +92,7 @@ pub enum Output {
     },
     /// An overlay ping has finished.
     PingDone {
-        /// From [`super::Node::ping`].
+        /// From [`crate::PeeringCommands::ping`].
         ticket: u64,
         /// Round trip and remote address of the path; `None` if no answer arrived in time.
         outcome: Option<(Duration, Remote)>,
@@ -107,7 +107,7 @@ pub enum Output {
     Zone(Arc<Zone>),
     /// The application records that we hold, after a possible change.
     AppRecords(Arc<AppRecords>),
-    /// The result of [`super::Node::find`].
+    /// The result of [`crate::DirectoryCommands::find`].
     Found {
         /// The name.
         name: Name,
@@ -225,6 +225,6 @@ pub enum Event {
     NameLost(Name, NodeId, Name),
     /// Such a name now belongs to us.
     NameWon(Name),
-    /// This name has a new certificate; see [`super::Node::certificate`].
+    /// This name has a new certificate; see [`crate::CertificatesQueries::certificate`].
     Certified(Name),
 }

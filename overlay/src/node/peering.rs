@@ -15,18 +15,23 @@
 //!   UDP is blocked. `path_mtu` measures their MTU, `keepalive` how long our NAT keeps mappings, and `ping` answers the
 //!   user. `shaping` decides which packets the workers shape.
 //! * This node's own addresses: `reachability`.
-//! * Choice of peers: `connections` and `discovery`; `roster` adds them. `link_state` advertises our links.
+//! * Choice of peers: `connections` and `discovery`; `roster` adds them. `link_state` advertises our links, and `endpoints`
+//!   our DNS names and URLs. `older_peers` avoids nodes that cannot read our credential.
+//! * The public functions: `commands` and `vwires`.
 //!
 //! Peering must not call the Node's other components: [`Context`] contains everything that it reads from them, and
 //! [`PeeringOutput`] lists its effects.
 
 mod circuit;
+mod commands;
 mod connections;
 mod discovery;
+pub(super) mod endpoints;
 mod handshake;
 mod indices;
 mod keepalive;
 mod link_state;
+mod older_peers;
 pub(super) mod path_mtu;
 mod ping;
 mod punching;
@@ -40,6 +45,7 @@ mod staging;
 mod steps;
 mod stream;
 mod transport;
+mod vwires;
 
 pub use circuit::relay::HopParams;
 pub(crate) use circuit::search::CircuitSearch;
@@ -57,6 +63,7 @@ pub use stream::DialStreams;
 pub(super) use stream::is_cut_off;
 pub(super) use transport::Transport;
 
+use super::Node;
 use crate::drops::DropReason;
 use crate::identity::Identity;
 use crate::members::Members;
@@ -92,6 +99,17 @@ use wire::handshake::HandshakeRefusal;
 use wire::record::LinkState;
 use wire::{Chain, NodeId};
 
+/// The commands and inputs for sessions and paths, from [`Node::peering_mut`].
+pub struct PeeringCommands<'a> {
+    pub(super) node: &'a mut Node,
+}
+
+/// The queries for sessions and paths, from [`Node::peering`].
+#[derive(Clone, Copy)]
+pub struct PeeringQueries<'a> {
+    pub(super) node: &'a Node,
+}
+
 /// The components. The Node passes an input that concerns only one of them to that one directly.
 pub(super) struct Peering {
     pub(super) roster: Roster,
@@ -113,6 +131,8 @@ pub(super) struct Peering {
     puncher: Puncher,
     mtu: InterfaceMtu,
     discovered: DiscoveredPeers,
+    /// The DNS names and URLs of this node; `None` until the caller has set them.
+    own_endpoints: Option<Vec<wire::Endpoint>>,
     /// The rest of the current round, the next step last.
     steps: Vec<Step>,
 }

@@ -4,6 +4,12 @@
 //! demand, so a node is also online if links lead from us to it, and no member has reported it or the nodes between as
 //! gone. A guest is online if its host is, and says so.
 
+mod machines;
+mod sightings;
+
+pub use machines::{MachineDetails, MachineView};
+pub(super) use sightings::Sightings;
+
 use super::Node;
 use crate::peer::PeerState;
 use crate::state::{self, LastSeen};
@@ -16,6 +22,17 @@ use wire::record::Sighting;
 use wire::{GuestKey, NodeId, Revision};
 use zeroize::Zeroizing;
 
+/// The commands and inputs for the list of machines, from [`Node::presence_mut`].
+pub struct PresenceCommands<'a> {
+    pub(super) node: &'a mut Node,
+}
+
+/// The queries for the list of machines, from [`Node::presence`].
+#[derive(Clone, Copy)]
+pub struct PresenceQueries<'a> {
+    pub(super) node: &'a Node,
+}
+
 /// Whether a machine is online, and when it last was.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Presence {
@@ -27,21 +44,38 @@ pub struct Presence {
     pub age: Option<Duration>,
 }
 
-impl Node {
+impl PresenceCommands<'_> {
+    /// The content of [`state::StateFile::LastSeen`]. Forgets the machines that are no longer in the network.
+    pub(super) fn encode_last_seen(&mut self, now: Instant) -> Zeroizing<Vec<u8>> {
+        let seen = |(address, presence): (Ipv6Addr, Presence)| Some((address, presence.last_seen_s?));
+        self.node.sightings.last_seen =
+            self.node.presence().presence(now).into_iter().filter_map(seen).collect();
+        let stored =
+            self.node.sightings.last_seen.iter().map(|(&address, &unix_s)| LastSeen { address, unix_s });
+        state::encode(&stored.collect::<Vec<_>>())
+    }
+}
+
+impl PresenceQueries<'_> {
     /// The presence of all members and guests, by their IPv6 mesh addresses.
     #[must_use]
-    pub fn presence(&self, now: Instant) -> BTreeMap<Ipv6Addr, Presence> {
-        let unix_s = self.unix_s(now);
-        let own = self.identity.node();
+    pub fn presence(self, now: Instant) -> BTreeMap<Ipv6Addr, Presence> {
+        let unix_s = self.node.unix_s(now);
+        let own = self.node.identity.node();
         let mut reported = self.reported_sightings();
         // Our own observations are newer than our records.
         reported.extend(
-            self.sightings.guests.iter().chain(self.sightings.absences.values()).map(|it| (own, *it)),
+            self.node
+                .sightings
+                .guests
+                .iter()
+                .chain(self.node.sightings.absences.values())
+                .map(|it| (own, *it)),
         );
         let online = self.online_nodes(&reported, now);
         let reports = Reports::new(&reported, unix_s);
         let presence = |address: Ipv6Addr, is_online: Option<bool>, reported_s: Option<u64>| {
-            let stored_s = self.sightings.last_seen.get(&address).copied();
+            let stored_s = self.node.sightings.last_seen.get(&address).copied();
             let last_seen_s = if is_online == Some(true) { Some(unix_s) } else { stored_s.max(reported_s) };
             let past_s = last_seen_s.filter(|seen_s| *seen_s <= unix_s.saturating_add(CLOCK_SKEW_S));
             let age = past_s.map(|seen_s| Duration::from_secs(unix_s.saturating_sub(seen_s)));
@@ -49,14 +83,14 @@ impl Node {
         };
         let mut all = BTreeMap::new();
         let mut nodes = BTreeMap::new();
-        for claims in self.members().iter() {
+        for claims in self.node.members().iter() {
             let address = claims.ipv6();
             let seen_s = reports.nodes.get(&claims.node).copied();
             let of_node = presence(address, Some(online.contains(&claims.node)), seen_s);
             nodes.insert(claims.node, of_node);
             all.insert(address, of_node);
         }
-        for guest in self.guests() {
+        for guest in self.node.naming().guests() {
             let host = nodes.get(&guest.host).copied().unwrap_or_default();
             let (is_online, seen_s) = self.guest_presence(&guest, host, &reports);
             all.insert(guest.v6, presence(guest.v6, is_online, seen_s));
@@ -64,30 +98,22 @@ impl Node {
         all
     }
 
-    /// The content of [`state::StateFile::LastSeen`]. Forgets the machines that are no longer in the network.
-    pub(super) fn encode_last_seen(&mut self, now: Instant) -> Zeroizing<Vec<u8>> {
-        let seen = |(address, presence): (Ipv6Addr, Presence)| Some((address, presence.last_seen_s?));
-        self.sightings.last_seen = self.presence(now).into_iter().filter_map(seen).collect();
-        let stored = self.sightings.last_seen.iter().map(|(&address, &unix_s)| LastSeen { address, unix_s });
-        state::encode(&stored.collect::<Vec<_>>())
-    }
-
-    fn online_nodes(&self, reported: &[(NodeId, Sighting)], now: Instant) -> BTreeSet<NodeId> {
-        let peers = &self.transport.peers;
+    fn online_nodes(self, reported: &[(NodeId, Sighting)], now: Instant) -> BTreeSet<NodeId> {
+        let peers = &self.node.transport.peers;
         let mut online: BTreeSet<NodeId> = peers.connected().map(|peer| peer.node).collect();
-        if !online.is_empty() && !self.peering.connections.is_full_mesh(peers) {
+        if !online.is_empty() && !self.node.peering.connections.is_full_mesh(peers) {
             let absent = reported.iter().filter_map(|(_, sighting)| self.absent_node(sighting));
             let silent = peers.missing().filter(|peer| peer.state(now) == PeerState::Offline);
             let gone: BTreeSet<NodeId> = absent.chain(silent.map(|peer| peer.node)).collect();
-            online = self.peering.link_states.topology().reachable(online, &gone);
+            online = self.node.peering.link_states.topology().reachable(online, &gone);
         }
-        online.insert(self.identity.node());
+        online.insert(self.node.identity.node());
         online
     }
 
     /// Whether a guest is online, and when its host last saw it.
     fn guest_presence(
-        &self,
+        self,
         guest: &ZoneGuest,
         host: Presence,
         reports: &Reports,

@@ -54,7 +54,7 @@ impl Node {
         self.membership.must_hold_root_key().map_err(|error| self.with_root_key_holder(error))?;
         let claims = self.membership.select_claims(selector, &self.naming)?;
         // This machine holds the root key, so the network always keeps an admin.
-        if self.holds_root_key(&claims.node) {
+        if self.presence().holds_root_key(&claims.node) {
             return Err(CommandError::HoldsRootKey(claims.name));
         }
         let selected = Selected::from(&claims);
@@ -89,8 +89,11 @@ impl Node {
     /// which outranks all later ones. Empty for other nodes.
     #[must_use]
     pub fn demotion_warnings(&self, node: &NodeId) -> Vec<String> {
-        let older =
-            if self.members().is_demoted(node) { self.machines_before(Revision::SIXTH) } else { vec![] };
+        let older = if self.members().is_demoted(node) {
+            self.peering().machines_before(Revision::SIXTH)
+        } else {
+            vec![]
+        };
         if older.is_empty() {
             return vec![];
         }
@@ -148,21 +151,21 @@ impl Node {
         if error != CommandError::NotRoot {
             return error;
         }
-        let holder = self.members().invited().find(|claims| self.holds_root_key(&claims.node));
+        let holder = self.members().invited().find(|claims| self.presence().holds_root_key(&claims.node));
         holder.map_or(error, |claims| CommandError::RootKeyElsewhere(claims.name.clone()))
     }
 
     /// Publishes an admin's decisions in records of our own, before its records become invalid.
     pub(super) fn take_over_records(&mut self, admin: NodeId, now: Instant) {
         self.take_over_revocations(admin, now);
-        self.take_over_policy(admin, now);
+        self.access_mut().take_over_policy(admin, now);
         let removals = self.directory.registry().of_owner(Kind::GuestRemoval, admin);
         let mut guests: Vec<_> = removals.filter_map(Record::removed_guest).collect();
         let hosts: BTreeSet<_> = self.members().iter().map(Claims::ipv6).collect();
         guests.sort_by_key(|guest| !hosts.contains(&guest.host));
         guests.truncate(self.room_for_take_over(Kind::GuestRemoval));
         for guest in guests {
-            self.publish_guest_removal(guest, now);
+            self.naming_mut().publish_guest_removal(guest, now);
         }
     }
 

@@ -31,7 +31,7 @@ impl Issuer {
         socket.set_read_timeout(Some(LOOK)).unwrap();
         let mut node = node(1);
         let candidate = Candidate::new(socket.local_addr().unwrap()).unwrap();
-        node.handle_candidates(vec![candidate], clock::now());
+        node.peering_mut().handle_candidates(vec![candidate], clock::now());
         let life = Duration::from_secs(3600);
         let request = InviteRequest {
             name: None,

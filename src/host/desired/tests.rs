@@ -166,7 +166,7 @@ async fn the_routes_to_the_exit_return_if_the_kill_switch_cannot_open() {
     let applied = applied.lock().unwrap();
     assert!(applied.kill_switch.is_some());
     assert_eq!(applied.routing.as_ref().unwrap().table.through, everything());
-    assert!(node.exit().is_some());
+    assert!(node.naming().exit().is_some());
 }
 
 #[test]

@@ -17,7 +17,7 @@ const BYTES_PER_PEER_MAX: f64 = 8.0;
 fn sent(world: &World) -> BTreeMap<&'static str, u64> {
     let mut sum = BTreeMap::new();
     for node in world.machines().iter().filter_map(sim::Machine::node) {
-        for (kind, tally) in node.sent().iter() {
+        for (kind, tally) in node.peering().sent().iter() {
             *sum.entry(kind).or_default() += tally.bytes;
         }
     }

@@ -99,12 +99,12 @@ fn sight(world: &World, from: usize, to: usize) -> String {
         return format!("{from} or {to} does not run\n");
     };
     let now = world.now();
-    let netcheck = node.netcheck(now);
+    let netcheck = node.status().netcheck(now);
     let ways: Vec<String> = anchors(world).into_iter().map(|anchor| way(node, anchor, now)).collect();
     format!(
         "{from} to {to}: keeps {:?}, ways to anchors {ways:?}, {:#?}\n",
         netcheck.anchors.iter().map(|anchor| anchor.name.to_string()).collect::<Vec<_>>(),
-        node.why(&other.view(now).own.node, now)
+        node.status().why(&other.status().view(now).own.node, now)
     )
 }
 
@@ -112,13 +112,13 @@ fn sight(world: &World, from: usize, to: usize) -> String {
 fn anchors(world: &World) -> Vec<&Node> {
     let now = world.now();
     let nodes = world.machines().iter().filter_map(sim::Machine::node);
-    nodes.filter(|node| node.netcheck(now).is_anchor).collect()
+    nodes.filter(|node| node.status().netcheck(now).is_anchor).collect()
 }
 
 /// The path from one node to another, as text.
 fn way(from: &Node, to: &Node, now: Instant) -> String {
-    let own = to.view(now).own;
-    let peer = from.view(now).peers.into_iter().find(|peer| peer.node == own.node);
+    let own = to.status().view(now).own;
+    let peer = from.status().view(now).peers.into_iter().find(|peer| peer.node == own.node);
     peer.map_or("unknown".to_owned(), |peer| format!("{} {:?} {:?}", peer.name, peer.state, peer.path))
 }
 

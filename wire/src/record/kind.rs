@@ -1,7 +1,7 @@
 //! The kinds of records. The table `KINDS` describes each kind once, and all other code looks its rules up there.
 //!
 //! A new kind needs a variant of [`Kind`], a row of the table, and the format of its payload in `payload.rs` and in
-//! `PROTOCOL.md`, which contains the same table. `overlay/src/node/changes.rs` passes it to the component that applies
+//! `PROTOCOL.md`, which contains the same table. `overlay/src/node/router/records.rs` passes it to the component that applies
 //! it.
 //!
 //! Only the owner can replace or withdraw a record of any kind, because the owner is part of the record's key.

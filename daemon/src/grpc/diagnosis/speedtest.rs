@@ -47,7 +47,7 @@ pub(super) async fn start(
 /// The name and the first mesh address of a peer, and the way to it.
 fn target(driver: &Driver, selector: &str) -> Result<(String, IpAddr, Network), CommandError> {
     let Selected { node, name } = driver.node.select(selector)?;
-    let peer = driver.node.view(clock::now()).peers.into_iter().find(|peer| peer.node == node);
+    let peer = driver.node.status().view(clock::now()).peers.into_iter().find(|peer| peer.node == node);
     // Every node that can be selected, except this one, is a peer.
     let address =
         peer.and_then(|peer| peer.addresses.first().copied()).ok_or(CommandError::Oneself(name.clone()))?;

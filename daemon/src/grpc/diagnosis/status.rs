@@ -25,17 +25,17 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply {
     let driver = &daemon.driver;
     let now = clock::now();
-    let view = driver.node.view(now);
+    let view = driver.node.status().view(now);
     let own = &view.own;
     let report = driver.report();
-    let presence = driver.node.presence(now);
+    let presence = driver.node.presence().presence(now);
     let peers = view.peers.iter().filter(|peer| former_members || peer.state != PeerState::Revoked);
     let api::ListExitsReply { exits, allow_lan, is_exit } = exits(&driver.node, &report);
     let firewall = driver.firewall().map(firewall);
     let dropped = firewall.as_ref().map(|it| it.problems.clone()).unwrap_or_default();
     let members = view.peers.iter().filter(|peer| peer.state != PeerState::Revoked);
-    let reports =
-        members.filter_map(|peer| Some((peer.name.as_str(), driver.node.machine_report_of(peer.node)?)));
+    let reports = members
+        .filter_map(|peer| Some((peer.name.as_str(), driver.node.presence().machine_report_of(peer.node)?)));
     api::StatusReply {
         version: VERSION.to_owned(),
         newer_version: newer_version(VERSION, reports),
@@ -46,8 +46,8 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
             ipv6_prefix: ipv6_prefix(&own.network).to_string(),
             epoch: view.epoch,
             admission: admission_state(&driver.node),
-            is_broadcast_on: driver.node.is_broadcast_on(),
-            takes_part_in_broadcast: driver.node.takes_part_in_broadcast(),
+            is_broadcast_on: driver.node.broadcast().is_broadcast_on(),
+            takes_part_in_broadcast: driver.node.broadcast().takes_part_in_broadcast(),
         }),
         node: Some(api::Node {
             name: own.name.to_string(),

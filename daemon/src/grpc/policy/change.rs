@@ -36,7 +36,7 @@ impl ControlThread {
         let new_files = files.clone();
         let new_rules = documents[1].clone();
         let old_nodes = self
-            .run(move |driver| Ok(driver.node.policy_warnings(&new_files, &new_rules, clock::now())))
+            .run(move |driver| Ok(driver.node.access().policy_warnings(&new_files, &new_rules, clock::now())))
             .await?;
         let [before, after] = self.compile(documents).await?;
         let is_partial = after.inventory().machines.len().pow(2) > REGO_PAIRS_MAX

@@ -15,7 +15,11 @@ use crate::grpc::convert::{invalid, shutting_down, texts};
 impl ControlThread {
     pub(super) async fn grants_of(&self, text: &str) -> Result<api::GrantsReply, Status> {
         let read = self.run(|driver| {
-            Ok((driver.node.policy_table(), driver.node.policy().clone(), driver.node.claims().node))
+            Ok((
+                driver.node.access().policy_table(),
+                driver.node.access().policy().clone(),
+                driver.node.claims().node,
+            ))
         });
         let (table, policy, own) = read.await?;
         let text = if text.is_empty() { own.to_string() } else { text.to_ascii_lowercase() };

@@ -13,12 +13,12 @@ fn snapshot(seed: u8, records: &[(&str, &str, Option<u64>)]) -> Arc<AppRecords> 
     let mut now = clock::now();
     for (name, value, ttl_s) in records {
         let ttl = ttl_s.map(Duration::from_secs);
-        node.put_record(&name.parse().unwrap(), value.as_bytes(), ttl, now).unwrap();
+        node.directory_mut().put_record(&name.parse().unwrap(), value.as_bytes(), ttl, now).unwrap();
     }
-    while !matches!(node.poll_output(now), Output::Wait(..)) || !node.has_current_app_records() {
+    while !matches!(node.poll_output(now), Output::Wait(..)) || !node.directory().has_current_app_records() {
         now += Duration::from_millis(1);
     }
-    node.app_records()
+    node.directory().app_records()
 }
 
 fn name(text: &str) -> AppRecordName {

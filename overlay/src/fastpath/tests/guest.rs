@@ -44,9 +44,9 @@ fn a_superpacket_for_a_guest_is_segmented_and_checksummed() {
 fn the_mss_is_clamped_to_the_guest_mtu_in_both_directions() {
     let mut lab = Lab::with(&["b"]);
     let phone = GuestRequest { name: "phone".parse().unwrap(), key: GuestKey([5; 32]), address: None };
-    lab.command(1, |node, now| node.add_guest(phone, now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().add_guest(phone, now)).unwrap();
     lab.run(2 * SECOND);
-    let guest = lab.machines[1].node.guests().remove(0).addresses();
+    let guest = lab.machines[1].node.naming().guests().remove(0).addresses();
     let tables = lab.machines[1].tables.clone();
     let port = Port::Guest(0);
     for ((family, size), own) in SIZES.into_iter().enumerate().zip(lab.mesh(0)) {

@@ -22,7 +22,7 @@ impl Wired {
     }
 
     fn open(&mut self, at: usize, end: VwireEnd, port: u32) -> VwireEnd {
-        assert!(self.lab.command(at, |node, now| node.open_vwire(&end, port, now)));
+        assert!(self.lab.command(at, |node, now| node.peering_mut().open_vwire(&end, port, now)));
         end
     }
 
@@ -125,7 +125,7 @@ fn a_member_reaches_only_the_ends_that_were_opened_for_it() {
     assert_eq!(verdict(&wired, 0, VwireEnd { address: end.address.opposite(), ..end }), NO_VWIRE);
     assert_eq!(verdict(&wired, 0, VwireEnd { is_ethernet: true, ..end }), NO_VWIRE);
     let endpoint = VwireEnd { peer: wired.lab.id(0), address: end.address.opposite(), ..end };
-    wired.lab.command(1, |node, _| node.close_vwire(&endpoint));
+    wired.lab.command(1, |node, _| node.peering_mut().close_vwire(&endpoint));
     assert_eq!(verdict(&wired, 0, end), NO_VWIRE);
 }
 

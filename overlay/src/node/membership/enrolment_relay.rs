@@ -18,7 +18,7 @@ use crate::limits::{
     ENROLMENT_LIFE, ENROLMENT_RELAY_INTERVAL, ENROLMENT_RELAYED_PER_ADMIN_MAX, ENROLMENT_RELAYING_MEMBERS_MAX,
 };
 use crate::members::may_admit;
-use crate::node::changes::announced_candidates;
+use crate::node::router::announced_candidates;
 use nat::Remote;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

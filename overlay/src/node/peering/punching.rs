@@ -19,7 +19,7 @@ use crate::drops::DropReason;
 use crate::limits::{
     PUNCH_REQUEST_PAUSE, PUNCH_REQUEST_TIMEOUT, PUNCH_START_DELAY, RELAYED_BEFORE_HARD, SAMPLE_TIME,
 };
-use crate::node::changes::announced_candidates;
+use crate::node::router::announced_candidates;
 use crate::peers::Peers;
 use attempt::Plan;
 use nat::{Escalation, EscalationLevel, Punch, Side, SocketId, Strategy, Topology};

@@ -46,6 +46,7 @@ impl Peering {
             puncher: Puncher::default(),
             mtu: InterfaceMtu::new(params.mtu_max),
             discovered: DiscoveredPeers::default(),
+            own_endpoints: None,
             steps: vec![],
         }
     }

@@ -10,7 +10,8 @@ use crate::limits::{
     STREAM_AFTER, STREAM_CHECK_INTERVAL, STREAM_DIALS_MAX, STREAM_PORT, STREAM_PROOF_TIME, STREAM_RETRY,
     STREAM_RETRY_MAX, STREAM_URL_DIALS_MAX, UDP_RETRY,
 };
-use crate::node::{Output, endpoints};
+use crate::node::Output;
+use crate::node::peering::endpoints;
 use crate::peer::Peer;
 use crate::peers::Peers;
 use nat::{Remote, Topology, distinct};

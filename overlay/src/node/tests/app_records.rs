@@ -23,16 +23,16 @@ fn name(text: &str) -> AppRecordName {
 /// Puts a record; without a time to live it is permanent.
 fn put(lab: &mut Lab, at: usize, text: &str, value: &str, ttl_s: Option<u64>) -> Result<(), AppRecordError> {
     let ttl = ttl_s.map(Duration::from_secs);
-    lab.command(at, |node, now| node.put_record(&name(text), value.as_bytes(), ttl, now))
+    lab.command(at, |node, now| node.directory_mut().put_record(&name(text), value.as_bytes(), ttl, now))
 }
 
 fn delete(lab: &mut Lab, at: usize, text: &str) -> Result<(), AppRecordError> {
-    lab.command(at, |node, now| node.delete_record(&name(text), now))
+    lab.command(at, |node, now| node.directory_mut().delete_record(&name(text), now))
 }
 
 /// The records under a name that a machine knows: the owners' names and the values.
 fn seen(lab: &Lab, at: usize, text: &str) -> Vec<(String, String)> {
-    let records = lab.machines[at].node.app_records();
+    let records = lab.machines[at].node.directory().app_records();
     let value = |value: &[u8]| String::from_utf8(value.to_vec()).unwrap();
     let records = records.with_name(&name(text)).iter();
     records.map(|record| (record.owner_name.to_string(), value(record.value()))).collect()
@@ -56,7 +56,7 @@ fn a_record_is_visible_to_all_until_it_is_deleted() {
         lab.run(SECOND);
         for at in 0..3 {
             assert_eq!(seen(&lab, at, "hub/door"), of("b", value), "{at}");
-            let records = lab.machines[at].node.app_records();
+            let records = lab.machines[at].node.directory().app_records();
             assert_eq!(records.with_prefix("")[0].expires.is_some(), ttl_s.is_some());
             assert!(records.is_complete() && records.is_complete_for(&name("hub/window")));
         }
@@ -84,7 +84,7 @@ fn a_record_is_visible_to_all_until_it_is_deleted() {
 fn a_reader_learns_whether_a_newer_snapshot_follows() {
     let mut lab = Lab::new();
     lab.run(SECOND);
-    let is_current = |lab: &Lab| lab.machines[0].node.has_current_app_records();
+    let is_current = |lab: &Lab| lab.machines[0].node.directory().has_current_app_records();
     put(&mut lab, 0, "hub/a", "x", None).unwrap();
     assert!(is_current(&lab) && seen(&lab, 0, "hub/a") == of("a", "x"));
     put(&mut lab, 0, "hub/b", "x", None).unwrap();
@@ -190,7 +190,7 @@ fn a_revoked_node_loses_its_records() {
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SECOND);
     for at in [0, 2] {
-        assert_eq!(lab.machines[at].node.app_records().with_prefix(""), [], "{at}");
+        assert_eq!(lab.machines[at].node.directory().app_records().with_prefix(""), [], "{at}");
         let held = |node: &mut Node, _| {
             node.directory.registry().iter().filter(|r| r.body().kind.can_be_withdrawn()).count()
         };
@@ -308,15 +308,15 @@ fn older_revisions_receive_no_app_records_and_stay_synchronized() {
     let before = revision::compared(&lab, 1);
     lab.run(60 * SECOND);
     assert_eq!(revision::compared(&lab, 1), before, "anti-entropy must be idle");
-    assert_eq!(lab.machines[1].node.app_records().with_prefix(""), []);
+    assert_eq!(lab.machines[1].node.directory().app_records().with_prefix(""), []);
     assert_eq!(lab.drops(1, DropReason::Record), 0);
 }
 
 /// Waits until a machine has all records with a name, and returns their values.
 fn find(lab: &mut Lab, at: usize, text: &str) -> Vec<(String, String)> {
-    assert!(lab.command(at, |node, now| node.find_record(&name(text), now)));
+    assert!(lab.command(at, |node, now| node.directory_mut().find_record(&name(text), now)));
     for _ in 0..30 {
-        if lab.machines[at].node.app_records().is_complete_for(&name(text)) {
+        if lab.machines[at].node.directory().app_records().is_complete_for(&name(text)) {
             return seen(lab, at, text);
         }
         lab.run(SECOND / 10);
@@ -336,7 +336,7 @@ fn in_a_large_network_each_node_holds_a_shard_and_looks_up_the_rest() {
     }
     lab.run(20 * SECOND);
     for at in [0, 5, 11] {
-        let records = lab.machines[at].node.app_records();
+        let records = lab.machines[at].node.directory().app_records();
         assert!(!records.is_complete() && records.with_prefix("").len() < machines * each, "{at}");
         assert_eq!(
             records.with_prefix(&format!("hub/{at}/")).len(),

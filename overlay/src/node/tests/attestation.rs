@@ -35,12 +35,18 @@ fn claim_anyway(lab: &mut Lab, at: usize) {
 }
 
 fn unpublish(lab: &mut Lab, at: usize) {
-    lab.command(at, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
+    lab.command(at, |node, now| node.naming_mut().unpublish(&name("web"), None, now)).unwrap();
 }
 
 /// The owner of `web` and the basis of its claim, as a machine sees them.
 fn held(lab: &Lab, at: usize) -> Option<(NodeId, OwnershipBasis)> {
-    lab.machines[at].node.zone().services.get(&name("web")).map(|service| (service.owner, service.basis))
+    lab.machines[at]
+        .node
+        .naming()
+        .zone()
+        .services
+        .get(&name("web"))
+        .map(|service| (service.owner, service.basis))
 }
 
 /// Whether all running machines see this holder.
@@ -225,7 +231,7 @@ fn a_member_at_its_claim_limit_leaves_room_for_others() {
     let mut lab = lab();
     for n in 0..OWNER_CLAIMS_MAX {
         let service = PublishedService { name: name(&format!("a{n}")), ..web() };
-        lab.command(1, |node, now| node.publish(service, now)).unwrap();
+        lab.command(1, |node, now| node.naming_mut().publish(service, now)).unwrap();
     }
     lab.run(30 * SECOND);
     publish(&mut lab, 2, web()).unwrap();
@@ -260,7 +266,7 @@ fn an_isolated_admin_attests_nothing() {
     lab.machines[0].files.remove(&StateFile::Leases);
     lab.lose = Box::new(|_| true);
     lab.restart(0);
-    lab.command(0, |node, now| node.publish_configured(web(), now)).unwrap();
+    lab.command(0, |node, now| node.naming_mut().publish_configured(web(), now)).unwrap();
     lab.run(900 * SECOND);
     assert_eq!(
         held(&lab, 0),

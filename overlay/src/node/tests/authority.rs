@@ -105,7 +105,7 @@ fn no_admin_gives_away_the_name_or_address_of_another() {
     spread(&mut lab, &Content::Reissue { chain: chain.unwrap() }, 1);
     for at in [FOUNDER, MEMBER] {
         let node = &lab.machines[at].node;
-        assert_eq!(node.zone().nodes[&founder.name].node, founder.node, "{at}");
+        assert_eq!(node.naming().zone().nodes[&founder.name].node, founder.node, "{at}");
         let owner =
             node.membership.members().owners().find(|(prefix, _)| prefix.addr() == founder.ipv4.addr());
         assert_eq!(owner.map(|(_, owner)| owner), Some(founder.node), "{at}");
@@ -200,7 +200,7 @@ fn credentials_of_maximum_length_do_not_prevent_revoking_their_signer() {
     // Make the founder's credential longer than the admin's. It is included in every credential that the
     // founder signs.
     let guest = GuestRequest { name: "phone".parse().unwrap(), key: GuestKey([5; 32]), address: None };
-    lab.command(FOUNDER, |node, now| node.add_guest(guest, now)).unwrap();
+    lab.command(FOUNDER, |node, now| node.naming_mut().add_guest(guest, now)).unwrap();
     lab.run(5 * SECOND);
     assert!(own_chain(&lab, FOUNDER).encode().len() > own_chain(&lab, ADMIN).encode().len());
     let tags = |length: usize| -> Vec<Name> {
@@ -304,7 +304,7 @@ fn an_admin_cannot_exhaust_policy_numbers() {
     let chunk = wire::policy::PolicyChunk { number, is_first: true, bytes: vec![].into(), next: None };
     spread(&mut lab, &Content::Policy { chunk, by }, number);
     publish(&mut lab, FOUNDER, &only(&["node:c"])).unwrap();
-    assert_eq!(lab.machines[MEMBER].node.policy().history.latest_number(), Some(number + 1));
+    assert_eq!(lab.machines[MEMBER].node.access().policy().history.latest_number(), Some(number + 1));
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn query(lab: &Lab, from: usize, group: &str) -> Vec<u8> {
 }
 
 fn switch(lab: &mut Lab, is_on: bool) {
-    lab.command(0, |node, now| node.switch_broadcast(is_on, now)).unwrap();
+    lab.command(0, |node, now| node.broadcast_mut().switch_broadcast(is_on, now)).unwrap();
     lab.run(3 * SECOND);
 }
 
@@ -89,7 +89,10 @@ fn only_an_admin_switches_it_on_and_every_other_member_gets_one_copy() {
     let mut lab = Lab::with(&["b", "c"]);
     let packet = query(&lab, 1, SSDP);
     assert_refused(&mut lab, 1, 2, &packet);
-    assert_eq!(lab.command(1, |node, now| node.switch_broadcast(true, now)), Err(CommandError::NotAdmin));
+    assert_eq!(
+        lab.command(1, |node, now| node.broadcast_mut().switch_broadcast(true, now)),
+        Err(CommandError::NotAdmin)
+    );
     switch(&mut lab, true);
     lab.restart(2);
     lab.run(3 * SECOND);
@@ -130,7 +133,7 @@ fn only_the_own_address_of_a_node_may_be_the_source() {
     let mut lab = switched_on(&["b", "c"]);
     let prefix = "192.168.9.0/24".parse().unwrap();
     let offers = vec![AdvertisedRoute { prefix, behind: None, is_masqueraded: false }];
-    lab.command(1, |node, now| node.handle_offers(offers, now));
+    lab.command(1, |node, now| node.naming_mut().handle_offers(offers, now));
     lab.run(SECOND);
     lab.command(0, |node, now| node.approve_route("b", prefix, now)).unwrap();
     lab.run(3 * SECOND);
@@ -172,17 +175,17 @@ fn both_ends_apply_the_policy_and_replies_may_come_from_any_port() {
 fn the_owner_filters_or_refuses_it() {
     let mut lab = switched_on(&["b", "c"]);
     let closed = Exposure { has_published: false, ports: ::policy::Ports::default() };
-    lab.command(1, |node, _| node.handle_exposure(Some(closed)));
+    lab.command(1, |node, _| node.access_mut().handle_exposure(Some(closed)));
     assert_eq!(ask(&mut lab, 0, SSDP), [2]);
     assert_eq!(ask(&mut lab, 1, SSDP), [0, 2]);
     let reply = udp(lab.mesh(2)[0], lab.mesh(1)[0], [50_000, 40_000]);
     assert_eq!(send(&mut lab, 2, &reply), NOBODY, "an admin's switch must open nothing");
     let ssdp = Exposure { has_published: false, ports: "udp/1900".parse().unwrap() };
-    lab.command(1, |node, _| node.handle_exposure(Some(ssdp)));
+    lab.command(1, |node, _| node.access_mut().handle_exposure(Some(ssdp)));
     assert_eq!(ask(&mut lab, 1, SSDP), [0, 2]);
     assert_eq!(send(&mut lab, 2, &reply), [1]);
 
-    lab.command(2, |node, _| node.handle_broadcast_consent(false));
+    lab.command(2, |node, _| node.broadcast_mut().handle_broadcast_consent(false));
     assert_eq!(ask(&mut lab, 1, SSDP), [0]);
     assert_eq!(ask(&mut lab, 2, SSDP), NOBODY);
 }
@@ -201,12 +204,12 @@ fn an_announcement_does_not_open_the_port_of_its_server() {
     let servers = [[17_500, 17_500], [27_015, 1900], [57_621, 57_621]];
     let mut lab = switched_on(&["b"]);
     let ssdp = Exposure { has_published: false, ports: "udp/1900".parse().unwrap() };
-    lab.command(0, |node, _| node.handle_exposure(Some(ssdp)));
+    lab.command(0, |node, _| node.access_mut().handle_exposure(Some(ssdp)));
     for ports in servers.into_iter().chain([[34_197, 34_196], [34_197, 4445]]) {
         assert_stays_closed(&mut lab, ports);
     }
 
-    lab.command(0, |node, _| node.handle_exposure(None));
+    lab.command(0, |node, _| node.access_mut().handle_exposure(None));
     let rules = "default = 'deny'\n[[allow]]\nfrom = 'node:a'\nto = 'node:b udp/1-65535'\n";
     policy::publish(&mut lab, 0, rules).unwrap();
     for ports in servers {
@@ -218,9 +221,9 @@ fn an_announcement_does_not_open_the_port_of_its_server() {
 fn an_unknown_setting_means_off() {
     let mut lab = switched_on(&["b"]);
     let later = |node: &mut crate::Node, now| {
-        let policy = node.policy().clone();
+        let policy = node.access().policy().clone();
         let files = ::policy::files::with(&policy.files.unwrap(), "broadcast", "on\nonly mdns\n");
-        node.set_policy(&files, policy.history.heads(), now).unwrap();
+        node.access_mut().set_policy(&files, policy.history.heads(), now).unwrap();
     };
     lab.command(0, later);
     lab.run(3 * SECOND);
@@ -286,7 +289,7 @@ fn older_and_offline_members_get_no_copy() {
     assert_eq!(ask(&mut lab, 0, SSDP), [3]);
 
     let ssdp = Exposure { has_published: false, ports: "udp/1900".parse().unwrap() };
-    lab.command(0, |node, _| node.handle_exposure(Some(ssdp)));
+    lab.command(0, |node, _| node.access_mut().handle_exposure(Some(ssdp)));
     assert_eq!(ask(&mut lab, 0, SSDP), [3]);
     let reply = udp(lab.mesh(1)[0], lab.mesh(0)[0], [1900, 40_000]);
     assert_eq!(send(&mut lab, 1, &reply), NOBODY, "an older member must not count as a receiver");

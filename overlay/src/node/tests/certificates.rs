@@ -22,7 +22,7 @@ fn name(text: &str) -> Name {
 fn start(lab: &mut Lab, at: usize) {
     let saved = lab.machines[at].files.get(&StateFile::Certificates);
     let saved = saved.map(|bytes| wire::cbor::decode(bytes).unwrap()).unwrap_or_default();
-    lab.command(at, |node, now| node.start_certificates("internal", saved, now));
+    lab.command(at, |node, now| node.certificates_mut().start_certificates("internal", saved, now));
 }
 
 fn started(mut lab: Lab) -> Lab {
@@ -50,12 +50,12 @@ fn advance_to(lab: &mut Lab, day: u64) {
 
 fn days_left(lab: &Lab, at: usize, label: &str) -> Result<u64, CertificateError> {
     let node = &lab.machines[at].node;
-    let certificate = node.certificate(&name(label), lab.now)?;
+    let certificate = node.certificates().certificate(&name(label), lab.now)?;
     Ok(certificate.expires_s / DAY_S - node.unix_s(lab.now) / DAY_S)
 }
 
 fn problems(lab: &Lab, at: usize) -> String {
-    lab.machines[at].node.certificate_problems(lab.now).concat()
+    lab.machines[at].node.certificates().certificate_problems(lab.now).concat()
 }
 
 fn send(lab: &mut Lab, from: usize, to: usize, message: CertificateMessage) {
@@ -66,12 +66,12 @@ fn send(lab: &mut Lab, from: usize, to: usize, message: CertificateMessage) {
 /// Sends a request to the founder that an honest node might not send. Returns whether the answer is long enough for a
 /// certificate.
 fn is_granted(lab: &mut Lab, from: usize, subject: Subject) -> bool {
-    let zone = lab.machines[0].node.certificate_zone().to_owned();
+    let zone = lab.machines[0].node.certificates().certificate_zone().to_owned();
     let requester = lab.id(from);
     let founder = &mut lab.machines[0].node;
-    let before = founder.sent().bytes;
+    let before = founder.peering().sent().bytes;
     founder.consume_certificate(requester, CertificateMessage::Request { zone, subject }, lab.now);
-    founder.sent().bytes - before > 300
+    founder.peering().sent().bytes - before > 300
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn only_the_owner_of_a_name_gets_its_certificate() {
     serve(&mut lab, 1, web());
     assert_eq!(days_left(&lab, 1, "web"), Ok(364));
     assert!(lab.machines[1].events.contains(&Event::Certified(name("web"))));
-    let refused = lab.command(2, |node, now| node.request_certificate(&name("web"), now));
+    let refused = lab.command(2, |node, now| node.certificates_mut().request_certificate(&name("web"), now));
     assert_eq!(refused, Err(CertificateError::NotOwn(name("web"))));
     let key = Key::of_admin(&lab.machines[2].identity.signing, ZONE).public();
     assert!(is_granted(&mut lab, 2, Subject::Name(name("c"), key)));
@@ -97,13 +97,16 @@ fn only_the_owner_of_a_name_gets_its_certificate() {
 fn a_public_member_gets_no_certificate() {
     let mut lab = started(super::open::garden().0);
     let own = lab.view(1).own.name;
-    let refused = lab.command(1, |node, now| node.request_certificate(&own, now));
+    let refused = lab.command(1, |node, now| node.certificates_mut().request_certificate(&own, now));
     assert_eq!(refused, Err(CertificateError::NotAdmitted));
     let key = Key::of_admin(&lab.machines[1].identity.signing, ZONE).public();
     assert!(!is_granted(&mut lab, 1, Subject::Name(own, key)));
-    lab.command(1, |node, now| node.request_authority(now));
+    lab.command(1, |node, now| node.certificates_mut().request_authority(now));
     lab.run(SECOND);
-    assert!(lab.machines[1].node.authority(lab.now).is_ok(), "it may still trust the network's services");
+    assert!(
+        lab.machines[1].node.certificates().authority(lab.now).is_ok(),
+        "it may still trust the network's services"
+    );
 }
 
 #[test]
@@ -130,7 +133,7 @@ fn an_admin_issues_and_renews_while_the_root_key_is_offline() {
     lab.machines[0].is_up = false;
     restart(&mut lab, 1);
     serve(&mut lab, 2, web());
-    let key = |lab: &Lab| lab.machines[2].node.latest_certificate(&name("web")).unwrap().key;
+    let key = |lab: &Lab| lab.machines[2].node.certificates().latest_certificate(&name("web")).unwrap().key;
     let first = key(&lab);
     advance_to(&mut lab, 20);
     assert_eq!(days_left(&lab, 2, "web"), Ok(344));
@@ -177,24 +180,24 @@ fn the_ca_spreads_without_an_admin_and_only_the_root_key_can_make_it() {
     start(&mut lab, 2);
     send(&mut lab, 1, 2, CertificateMessage::Issued { authority: forged, intermediate: None, leaf: None });
     lab.run(SECOND);
-    assert!(lab.machines[2].node.authority(lab.now).is_err());
+    assert!(lab.machines[2].node.certificates().authority(lab.now).is_err());
     start(&mut lab, 0);
     lab.run(10 * SECOND);
-    let genuine = lab.machines[0].node.authority(lab.now).unwrap();
+    let genuine = lab.machines[0].node.certificates().authority(lab.now).unwrap();
     let copies = lab.command(0, |node, now| node.recovery_keys(None, now)).unwrap();
     lab.machines[0].is_up = false;
     start(&mut lab, 1);
     lab.run(SECOND);
-    assert_eq!(lab.machines[1].node.authority(lab.now), Ok(genuine.clone()));
+    assert_eq!(lab.machines[1].node.certificates().authority(lab.now), Ok(genuine.clone()));
 
     lab.machines[1].is_up = false;
     lab.machines[2].files.remove(&StateFile::Certificates);
     restart(&mut lab, 2);
-    assert_eq!(lab.machines[2].node.authority(lab.now), Err(CertificateError::NoAdmin));
+    assert_eq!(lab.machines[2].node.certificates().authority(lab.now), Err(CertificateError::NoAdmin));
     lab.command(2, |node, now| node.recover(&copies, now)).unwrap();
     lab.run(SECOND);
     assert_eq!(
-        lab.machines[2].node.authority(lab.now),
+        lab.machines[2].node.certificates().authority(lab.now),
         Ok(genuine),
         "recovery must give the same certificate"
     );
@@ -204,10 +207,10 @@ fn the_ca_spreads_without_an_admin_and_only_the_root_key_can_make_it() {
 fn another_suffix_and_an_old_admin_are_explained() {
     let mut lab = started(Lab::with(&["b"]));
     serve(&mut lab, 1, web());
-    lab.command(1, |node, now| node.handle_suffix("example", now));
+    lab.command(1, |node, now| node.certificates_mut().handle_suffix("example", now));
     lab.run(SECOND);
     assert_eq!(days_left(&lab, 1, "web"), Err(CertificateError::OtherZone));
-    assert_eq!(lab.machines[1].node.authority(lab.now), Err(CertificateError::OtherZone));
+    assert_eq!(lab.machines[1].node.certificates().authority(lab.now), Err(CertificateError::OtherZone));
     lab.machines[0].revisions = Revisions::new(Revision::FIRST, Revision::FIFTH).unwrap();
     restart(&mut lab, 0);
     assert_eq!(days_left(&lab, 1, "web"), Err(CertificateError::OldAdmins));
@@ -231,7 +234,7 @@ fn a_flood_of_requests_is_limited() {
 #[test]
 fn an_admin_certifies_names_in_other_shards() {
     let mut lab = started(super::sharding::crowded());
-    let known = lab.machines[0].node.zone().known;
+    let known = lab.machines[0].node.naming().zone().known;
     let is_elsewhere = |label: &String| !known.covers(wire::ShardKey::of_name(label));
     let label = (0..100).map(|n| format!("web{n}")).find(is_elsewhere).unwrap();
     serve(&mut lab, 1, PublishedService { name: name(&label), ..web() });
@@ -241,7 +244,7 @@ fn an_admin_certifies_names_in_other_shards() {
 #[test]
 fn the_log_shows_the_first_certificate_of_a_name_but_no_renewal() {
     let mut lab = started(Lab::with(&["b"]));
-    lab.command(1, |node, now| node.request_certificate(&name("b"), now)).unwrap();
+    lab.command(1, |node, now| node.certificates_mut().request_certificate(&name("b"), now)).unwrap();
     lab.run(5 * SECOND);
     advance_to(&mut lab, 40);
     assert!(days_left(&lab, 1, "b").unwrap() > 360, "the certificate must have been renewed");

@@ -105,7 +105,7 @@ fn a_policy_that_an_older_admin_numbered_by_a_fast_clock_can_be_replaced() {
     lab.restart(0);
     assert_eq!(document(&lab, 0), only(&[]));
     lab.run(5 * SECOND);
-    let warnings = lab.machines[0].node.policy_warnings(&files, &Default::default(), lab.now);
+    let warnings = lab.machines[0].node.access().policy_warnings(&files, &Default::default(), lab.now);
     assert!(warnings.len() == 1 && warnings[0].contains("Hopmesh on old would ignore"), "{warnings:?}");
     publish(&mut lab, 0, &only(&["node:b"])).unwrap();
     assert!(reaches(&mut lab, 1, 0));
@@ -154,7 +154,9 @@ fn a_refused_node_sends_at_most_one_initiation_per_second() {
     lab.restart(1);
     // Both a beacon and a waiting packet bring the next initiation forward.
     for at in [0, 1] {
-        lab.command(at, |node, now| node.handle_carriers(crate::Carriers { lan: true, dht: false }, now));
+        lab.command(at, |node, now| {
+            node.peering_mut().handle_carriers(crate::Carriers { lan: true, dht: false }, now)
+        });
     }
     lab.sent.clear();
     for _ in 0..200 {
@@ -250,7 +252,9 @@ fn status_names_peers_whose_clocks_differ() {
     ] {
         let mut lab = Lab::with(&["b", "c"]);
         let set = |lab: &mut Lab, unix_s| {
-            ahead.iter().for_each(|at| lab.command(*at, |node, now| node.handle_wall_clock(unix_s, now)));
+            ahead
+                .iter()
+                .for_each(|at| lab.command(*at, |node, now| node.clock_mut().handle_wall_clock(unix_s, now)));
         };
         set(&mut lab, UNIX_S + 7200);
         begin.iter().for_each(|at| lab.restart(*at));

@@ -111,7 +111,7 @@ fn a_leaving_node_is_removed_everywhere() {
         assert!(lab.machines[at].tables.routes.table.lookup(address("10.7.0.2")).is_none());
     }
     assert!(lab.connected(0, 2));
-    let again = lab.command(1, |node, now| node.ping("a", SECOND, now)).unwrap_err();
+    let again = lab.command(1, |node, now| node.peering_mut().ping("a", SECOND, now)).unwrap_err();
     assert_eq!(again, CommandError::Revoked);
     let d = lab.enrol("d");
     assert_eq!(lab.mesh(d)[0], address("10.7.0.2"), "the address must be free again");
@@ -136,14 +136,15 @@ fn a_node_is_selected_by_name_address_or_id_prefix() {
     let expected = Selected { node: lab.id(1), name: "b".parse().unwrap() };
     let [ipv4, ipv6] = lab.mesh(1).map(|address| address.to_string());
     for selector in ["b", &ipv4, &ipv6, &id, &id[..8], &id[..4].to_ascii_uppercase()] {
-        let (_, selected) = lab.command(0, |node, now| node.ping(selector, SECOND, now)).unwrap();
+        let (_, selected) =
+            lab.command(0, |node, now| node.peering_mut().ping(selector, SECOND, now)).unwrap();
         assert_eq!(selected, expected, "{selector}");
     }
     for selector in ["d", "10.7.0.99", "fd00::9", &id[..3], "", "2222222222"] {
-        let error = lab.command(0, |node, now| node.ping(selector, SECOND, now)).unwrap_err();
+        let error = lab.command(0, |node, now| node.peering_mut().ping(selector, SECOND, now)).unwrap_err();
         assert_eq!(error, CommandError::NoSuchNode(selector.to_owned()));
     }
-    let oneself = lab.command(0, |node, now| node.ping("a", SECOND, now)).unwrap_err();
+    let oneself = lab.command(0, |node, now| node.peering_mut().ping("a", SECOND, now)).unwrap_err();
     assert_eq!(oneself, CommandError::Oneself("a".parse().unwrap()));
 }
 
@@ -170,7 +171,8 @@ fn an_ambiguous_id_prefix_is_rejected() {
         lab.run(SECOND);
         id
     });
-    let mut select = |selector: &str| lab.command(0, |node, now| node.ping(selector, SECOND, now));
+    let mut select =
+        |selector: &str| lab.command(0, |node, now| node.peering_mut().ping(selector, SECOND, now));
     assert_eq!(select(&prefix), Err(CommandError::Ambiguous(prefix.clone())));
     for id in ids {
         assert_eq!(select(&id[..16]).unwrap().1.node.to_string(), id);
@@ -180,11 +182,11 @@ fn an_ambiguous_id_prefix_is_rejected() {
 #[test]
 fn a_ping_measures_the_round_trip_or_times_out() {
     let mut lab = Lab::with(&["b"]);
-    let (ticket, _) = lab.command(0, |node, now| node.ping("b", SECOND, now)).unwrap();
+    let (ticket, _) = lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now)).unwrap();
     lab.run(SECOND / 10);
     assert_eq!(lab.machines[0].pings, [(ticket, Some((2 * lab.latency, lab.machines[1].remote)))]);
     lab.machines[1].is_up = false;
-    let (ticket, _) = lab.command(0, |node, now| node.ping("b", SECOND, now)).unwrap();
+    let (ticket, _) = lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now)).unwrap();
     lab.run(SECOND - SECOND / 100);
     assert_eq!(lab.machines[0].pings.len(), 1);
     lab.run(SECOND / 50);
@@ -198,7 +200,7 @@ fn a_ping_waits_for_the_session() {
     lab.run(200 * SECOND);
     lab.machines[1].is_up = true;
     assert!(!lab.connected(0, 1));
-    let (ticket, _) = lab.command(0, |node, now| node.ping("b", 2 * SECOND, now)).unwrap();
+    let (ticket, _) = lab.command(0, |node, now| node.peering_mut().ping("b", 2 * SECOND, now)).unwrap();
     lab.run(SECOND);
     let [(done, Some((round_trip, _)))] = lab.machines[0].pings[..] else {
         panic!("{:?}", lab.machines[0].pings)
@@ -215,10 +217,13 @@ fn pings_have_a_limit() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].is_up = false;
     for _ in 0..PINGS_MAX {
-        lab.command(0, |node, now| node.ping("b", SECOND, now)).unwrap();
+        lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now)).unwrap();
     }
-    assert_eq!(lab.command(0, |node, now| node.ping("b", SECOND, now)), Err(CommandError::TooManyPings));
+    assert_eq!(
+        lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now)),
+        Err(CommandError::TooManyPings)
+    );
     lab.run(2 * SECOND);
     assert_eq!(lab.machines[0].pings.len(), PINGS_MAX);
-    assert!(lab.command(0, |node, now| node.ping("b", SECOND, now)).is_ok());
+    assert!(lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now)).is_ok());
 }

@@ -38,7 +38,7 @@ fn initiations_to(lab: &Lab, to: SocketAddr) -> usize {
 
 fn carriers(lab: &mut Lab, carriers: Carriers) {
     for at in 0..lab.machines.len() {
-        lab.command(at, |node, now| node.handle_carriers(carriers, now));
+        lab.command(at, |node, now| node.peering_mut().handle_carriers(carriers, now));
     }
 }
 
@@ -96,7 +96,7 @@ fn beacon(lab: &Lab, address_record: &AddressRecord) -> Vec<u8> {
 }
 
 fn hear(lab: &mut Lab, at: usize, bytes: &[u8], from: &str) {
-    lab.command(at, |node, now| node.handle_group(bytes, from.parse().unwrap(), now));
+    lab.command(at, |node, now| node.peering_mut().handle_group(bytes, from.parse().unwrap(), now));
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn beacons_alone_find_a_node_with_stale_addresses() {
 #[test]
 fn netcheck_counts_the_beacons_of_other_members() {
     let mut lab = Lab::with(&["b"]);
-    let beacons = |lab: &mut Lab| lab.command(0, |node, now| node.netcheck(now).beacons);
+    let beacons = |lab: &mut Lab| lab.command(0, |node, now| node.status().netcheck(now).beacons);
     assert_eq!(beacons(&mut lab), None);
     carriers(&mut lab, LAN);
     lab.run(12 * SECOND);
@@ -125,7 +125,7 @@ fn netcheck_counts_the_beacons_of_other_members() {
 fn no_discovery_traffic_is_sent_with_lan_and_dht_disabled() {
     let mut lab = scattered(&["b"]);
     lab.command(0, |node, now| {
-        node.handle_dht(DhtEvent::State(entered()), now);
+        node.peering_mut().handle_dht(DhtEvent::State(entered()), now);
     });
     lab.run(600 * SECOND);
     assert!(lab.sent.iter().all(|flight| stage(flight).is_none() && flight.bytes[0] != b'd'));
@@ -273,7 +273,7 @@ fn an_address_record_causes_half_a_minute_of_attempts_and_moves_no_path() {
 fn a_seed_identifies_itself_in_an_answer_half_as_long_as_the_query() {
     let mut lab = scattered(&["b"]);
     let seeds: Vec<SocketAddr> = vec![([192, 0, 2, 101], 7000).into(), ([192, 0, 2, 60], 7000).into()];
-    lab.command(0, |node, now| node.handle_seed(&seeds, now));
+    lab.command(0, |node, now| node.peering_mut().handle_seed(&seeds, now));
     lab.run(3 * SECOND);
     assert!(lab.connected(0, 1));
     let of = |wanted| lab.sent.iter().filter(move |f| stage(f) == Some(wanted)).map(|f| f.bytes.len());
@@ -288,7 +288,7 @@ fn a_seed_identifies_itself_in_an_answer_half_as_long_as_the_query() {
 #[test]
 fn queries_to_silent_seeds_back_off() {
     let mut lab = scattered(&["b"]);
-    lab.command(0, |node, now| node.handle_seed(&[([192, 0, 2, 60], 7000).into()], now));
+    lab.command(0, |node, now| node.peering_mut().handle_seed(&[([192, 0, 2, 60], 7000).into()], now));
     lab.run(60 * SECOND);
     let first = count(&lab, AddressRecordStage::Ask);
     assert!((3..=5).contains(&first), "{first}");
@@ -300,7 +300,7 @@ fn queries_to_silent_seeds_back_off() {
 #[test]
 fn seed_queries_are_rate_limited_and_ignored_from_revoked_nodes() {
     let mut lab = scattered(&["b"]);
-    lab.command(0, |node, now| node.handle_seed(&[([192, 0, 2, 101], 7000).into()], now));
+    lab.command(0, |node, now| node.peering_mut().handle_seed(&[([192, 0, 2, 101], 7000).into()], now));
     let ask = lab.sent.iter().find(|flight| stage(flight) == Some(AddressRecordStage::Ask)).unwrap().clone();
     lab.lose = Box::new(|_| true);
     lab.sent.clear();

@@ -13,7 +13,7 @@ use wire::{Revision, Revisions};
 const SETTLE: Duration = Duration::from_secs(20);
 
 fn change(lab: &mut Lab, at: usize, change: Change) -> Result<(), CommandError> {
-    lab.command(at, |node, now| node.change_dns(change, now))?;
+    lab.command(at, |node, now| node.access_mut().change_dns(change, now))?;
     lab.run(Duration::from_secs(1));
     Ok(())
 }
@@ -27,7 +27,7 @@ fn forward(lab: &mut Lab, server: &str) -> Result<(), CommandError> {
 }
 
 fn names(lab: &Lab, at: usize) -> Vec<String> {
-    lab.machines[at].node.policy().dns.records.keys().map(ToString::to_string).collect()
+    lab.machines[at].node.access().policy().dns.records.keys().map(ToString::to_string).collect()
 }
 
 #[test]
@@ -56,7 +56,11 @@ fn concurrent_changes_of_dns_entries_converge() {
     }
     heal(&mut lab);
     assert_eq!(names(&lab, 2), ["both", "first", "second"]);
-    assert!(lab.machines.iter().all(|it| it.node.policy().dns == lab.machines[0].node.policy().dns));
+    assert!(
+        lab.machines
+            .iter()
+            .all(|it| it.node.access().policy().dns == lab.machines[0].node.access().policy().dns)
+    );
     assert!(lab.view(2).problems.iter().any(|problem| problem.contains("records of both")));
 }
 
@@ -112,7 +116,7 @@ fn a_name_server_is_in_the_mesh_and_no_member_can_take_its_name() {
 
     let address = lab.mesh(1)[0].to_string();
     forward(&mut lab, &address).unwrap();
-    assert!(lab.machines[1].node.policy().dns.machines().eq([&name("b")]));
+    assert!(lab.machines[1].node.access().policy().dns.machines().eq([&name("b")]));
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SETTLE);
     let joiner = lab.enrol("b");
@@ -134,7 +138,7 @@ fn no_new_machine_takes_the_name_of_a_record_or_of_the_target_of_an_alias() {
 
 /// The machines whose instances the founder lists for the service `web`.
 fn publishers(lab: &Lab) -> Vec<String> {
-    let zone = lab.machines[0].node.zone();
+    let zone = lab.machines[0].node.naming().zone();
     let instances = zone.services.get(&name("web")).into_iter().flat_map(|service| &service.instances);
     instances.map(|instance| instance.node_name.to_string()).collect()
 }
@@ -175,7 +179,7 @@ fn machines_that_ignore_dns_entries_are_named() {
     lab.machines[1].revisions = Revisions::new(Revision::FIRST, Revision::FIFTH).unwrap();
     lab.restart(1);
     lab.run(SETTLE);
-    assert_eq!(lab.machines[0].node.machines_without_dns_entries(), [name("b")]);
+    assert_eq!(lab.machines[0].node.access().machines_without_dns_entries(), [name("b")]);
 }
 
 #[test]

@@ -14,12 +14,12 @@ fn parse(texts: &[&str]) -> Vec<Endpoint> {
 }
 
 fn publish(lab: &mut Lab, at: usize, texts: &[&str]) {
-    lab.command(at, |node, now| node.handle_endpoints(parse(texts), now));
+    lab.command(at, |node, now| node.peering_mut().handle_endpoints(parse(texts), now));
     lab.run(5 * SECOND);
 }
 
 fn known(lab: &Lab, at: usize) -> Vec<Endpoint> {
-    lab.machines[at].node.endpoints().map(|(_, endpoint)| endpoint).collect()
+    lab.machines[at].node.peering().endpoints().map(|(_, endpoint)| endpoint).collect()
 }
 
 #[test]
@@ -98,24 +98,27 @@ fn move_founder(lab: &mut Lab) -> SocketAddr {
 fn a_name_is_resolved_only_while_its_member_is_missing() {
     let mut lab = Lab::with(&["b", "c"]);
     publish(&mut lab, 0, &["a.example:7000", "wss://a.example"]);
-    assert!(lab.machines[1].node.names_of_missing_peers().is_empty());
+    assert!(lab.machines[1].node.peering().names_of_missing_peers().is_empty());
     let address = move_founder(&mut lab);
     let founder = lab.id(0);
-    assert_eq!(lab.machines[1].node.names_of_missing_peers(), [(founder, "a.example:7000".parse().unwrap())]);
-    lab.command(1, |node, now| node.handle_resolved(founder, &[address], now));
+    assert_eq!(
+        lab.machines[1].node.peering().names_of_missing_peers(),
+        [(founder, "a.example:7000".parse().unwrap())]
+    );
+    lab.command(1, |node, now| node.peering_mut().handle_resolved(founder, &[address], now));
     lab.run(SECOND);
     assert!(lab.connected(1, 0));
-    assert!(lab.machines[1].node.names_of_missing_peers().is_empty());
+    assert!(lab.machines[1].node.peering().names_of_missing_peers().is_empty());
 }
 
 #[test]
 fn a_seed_leads_to_a_missing_member_while_others_are_connected() {
     let mut lab = Lab::with(&["b", "c"]);
-    assert!(!lab.machines[1].node.needs_seed(&[]));
+    assert!(!lab.machines[1].node.peering().needs_seed(&[]));
     let address = move_founder(&mut lab);
-    assert!(lab.machines[1].node.needs_seed(&[]));
-    assert!(!lab.machines[1].node.needs_seed(&[lab.machines[2].remote.address().unwrap()]));
-    lab.command(1, |node, now| node.handle_seed(&[address], now));
+    assert!(lab.machines[1].node.peering().needs_seed(&[]));
+    assert!(!lab.machines[1].node.peering().needs_seed(&[lab.machines[2].remote.address().unwrap()]));
+    lab.command(1, |node, now| node.peering_mut().handle_seed(&[address], now));
     lab.run(3 * SECOND);
     assert!(lab.connected(1, 0));
 }
@@ -131,7 +134,7 @@ fn a_hostile_name_causes_no_flood_and_reaches_neither_loopback_nor_the_mesh() {
     let victim = |round: u8| SocketAddr::from(([198, 51, 100, round], 53));
     for round in 1..=30 {
         lab.command(1, |node, now| {
-            node.handle_resolved(hostile, &[forbidden[0], forbidden[1], victim(round)], now)
+            node.peering_mut().handle_resolved(hostile, &[forbidden[0], forbidden[1], victim(round)], now)
         });
         lab.run(20 * SECOND);
     }

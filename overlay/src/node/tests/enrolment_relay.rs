@@ -383,9 +383,9 @@ fn an_invite_lists_public_addresses_first_and_at_least_two_of_members() {
     let own: Vec<String> = (1..=6).map(|n| format!("203.0.113.{n}:1")).collect();
     let own =
         [&["192.168.1.1:1", "[fd12::1]:1"][..], &own.iter().map(String::as_str).collect::<Vec<_>>()].concat();
-    lab.command(0, |node, now| node.handle_candidates(list(&own), now));
+    lab.command(0, |node, now| node.peering_mut().handle_candidates(list(&own), now));
     let theirs = ["10.0.0.1:2", "198.51.100.1:2", "192.168.7.1:2"];
-    lab.command(1, |node, now| node.handle_candidates(list(&theirs), now));
+    lab.command(1, |node, now| node.peering_mut().handle_candidates(list(&theirs), now));
     lab.run(SECOND);
     let Invite { addresses, .. } = lab.invite(0, &any_member());
     let expected = [&own[2..], &["198.51.100.1:2", "10.0.0.1:2"]].concat();

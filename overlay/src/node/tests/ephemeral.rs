@@ -38,7 +38,7 @@ fn lab_with_runner() -> Lab {
     publish(&mut lab, runner, web()).unwrap();
     let prefix = "192.168.5.0/24".parse().unwrap();
     let offers = vec![AdvertisedRoute { prefix, behind: None, is_masqueraded: true }];
-    lab.command(runner, |node, now| node.handle_offers(offers, now));
+    lab.command(runner, |node, now| node.naming_mut().handle_offers(offers, now));
     lab.run(MINUTE);
     assert_eq!(seen(&lab, 1), Some((lab.id(runner), vec![lab.id(runner)])));
     lab
@@ -67,7 +67,7 @@ fn assert_no_trace(lab: &Lab, at: usize, gone: NodeId) {
     assert!(node.members().chain(&gone).is_none(), "credential at {at}");
     assert!(!node.transport.peers.contains_key(&gone), "peer at {at}");
     assert!(node.peering.link_states.topology().state(&gone).is_none(), "links at {at}");
-    assert!(node.zone().nodes.values().all(|named| named.node != gone), "name at {at}");
+    assert!(node.naming().zone().nodes.values().all(|named| named.node != gone), "name at {at}");
     // The use of an invite with a limit must outlast its machine.
     let is_trace = |record: &Record| record.body().kind != Kind::InviteUse && mentions(record.bytes());
     let records = node.directory.registry().iter().filter(|record| is_trace(record));
@@ -236,7 +236,7 @@ fn state_of(lab: &Lab, at: usize) -> ([usize; 6], usize) {
     assert!(remembered(Kind::Member).max(remembered(Kind::Reissue)) <= ENDED_EPHEMERALS_MAX);
     // Each permanent member has an empty page, once it has been the first to report an absence.
     let sighting_pages = registry.of_kind(Kind::Sightings).count();
-    assert!(sighting_pages <= 2 && node.reported_sightings().is_empty());
+    assert!(sighting_pages <= 2 && node.presence().reported_sightings().is_empty());
     let counts = [
         lab.view(at).peers.len(),
         node.transport.peers.len(),

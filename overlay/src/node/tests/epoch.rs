@@ -460,7 +460,7 @@ fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
     let beacon = |lab: &mut Lab, at: usize| {
         lab.sent.clear();
         let carriers = crate::Carriers { lan: true, dht: false };
-        lab.command(at, |node, now| node.handle_carriers(carriers, now));
+        lab.command(at, |node, now| node.peering_mut().handle_carriers(carriers, now));
         let is_beacon = |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::AddressRecord(h)) if h.stage == AddressRecordStage::Beacon);
         let found = lab.sent.iter().find(is_beacon).cloned();
         found.expect("a beacon must be sent")

@@ -18,13 +18,13 @@ fn ip(text: &str) -> IpAddr {
 fn offer(lab: &mut Lab, at: usize, defaults: &[&str]) {
     let offers =
         defaults.iter().map(|default| AdvertisedRoute::exit(default.parse::<IpNet>().unwrap())).collect();
-    lab.command(at, |node, now| node.handle_offers(offers, now));
+    lab.command(at, |node, now| node.naming_mut().handle_offers(offers, now));
     lab.run(SECOND);
 }
 
 fn choose(lab: &mut Lab, at: usize, exit: Option<usize>) {
     let exit = exit.map(|exit| lab.id(exit));
-    lab.command(at, |node, _| node.handle_exit(exit));
+    lab.command(at, |node, _| node.naming_mut().handle_exit(exit));
 }
 
 /// Sends a packet to a site, and returns the machine whose interface it left through.
@@ -64,7 +64,7 @@ fn a_user_learns_why_its_exit_cannot_forward_unless_it_only_lacks_ipv6() {
         ("::/0", FaultCause::NoRoute, None),
     ] {
         let faults = vec![ForwardingFault { prefix: prefix.parse().unwrap(), cause }];
-        lab.command(1, |node, now| node.handle_forwarding_faults(faults, now));
+        lab.command(1, |node, now| node.naming_mut().handle_forwarding_faults(faults, now));
         lab.run(SECOND);
         let problems = lab.view(2).problems.concat();
         assert!(expected.map_or(problems.is_empty(), |text| problems.contains(text)), "{problems}");
@@ -82,16 +82,16 @@ fn internet_traffic_passes_through_the_selected_exit_in_both_directions() {
     }
     assert_eq!(lab.drops(2, DropReason::SourceCheck), 2);
     assert_eq!(lab.machines[1].host_routes.served.len(), 2);
-    let selected = lab.machines[2].node.select_exit("b").unwrap();
+    let selected = lab.machines[2].node.naming().select_exit("b").unwrap();
     assert_eq!(selected.node, lab.id(1));
     choose(&mut lab, 2, Some(1));
     for site in SITES {
         assert_eq!(came_by(&mut lab, 2, site), Some(1));
         assert!(is_answered(&mut lab, 1, 2, site));
     }
-    let view = lab.machines[2].node.exit().unwrap();
+    let view = lab.machines[2].node.naming().exit().unwrap();
     assert_eq!((view.state, view.families), (ExitState::Reached, ByFamily { v4: true, v6: true }));
-    assert!(lab.machines[2].node.routes().is_empty(), "an exit must not be listed as a subnet");
+    assert!(lab.machines[2].node.naming().routes().is_empty(), "an exit must not be listed as a subnet");
     choose(&mut lab, 2, None);
     assert_eq!(came_by(&mut lab, 2, SITES[0]), None);
     assert!(!is_answered(&mut lab, 1, 2, SITES[0]));
@@ -155,7 +155,7 @@ fn a_lost_exit_is_reported_and_not_replaced() {
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SECOND);
     assert!(stays(&mut lab, 2, SITES[0]));
-    assert_eq!(lab.machines[2].node.exit().unwrap().state, ExitState::Gone);
+    assert_eq!(lab.machines[2].node.naming().exit().unwrap().state, ExitState::Gone);
     choose(&mut lab, 2, Some(3));
     assert_eq!((came_by(&mut lab, 2, SITES[0]), problem(&lab)), (Some(3), None));
 }
@@ -165,12 +165,12 @@ fn only_an_advertised_exit_can_be_selected() {
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &["::/0"]);
     let node = &lab.machines[2].node;
-    assert_eq!(node.select_exit("a"), Err(CommandError::NoExit("a".parse().unwrap())));
-    assert_eq!(node.select_exit("c"), Err(CommandError::Oneself("c".parse().unwrap())));
-    assert!(matches!(node.select_exit("nobody"), Err(CommandError::NoSuchNode(_))));
-    assert!(node.select_exit("b").is_ok());
+    assert_eq!(node.naming().select_exit("a"), Err(CommandError::NoExit("a".parse().unwrap())));
+    assert_eq!(node.naming().select_exit("c"), Err(CommandError::Oneself("c".parse().unwrap())));
+    assert!(matches!(node.naming().select_exit("nobody"), Err(CommandError::NoSuchNode(_))));
+    assert!(node.naming().select_exit("b").is_ok());
     let exits: Vec<_> =
-        node.exits().into_iter().map(|exit| (exit.name.to_string(), exit.is_chosen)).collect();
+        node.naming().exits().into_iter().map(|exit| (exit.name.to_string(), exit.is_chosen)).collect();
     assert_eq!(exits, [("b".to_owned(), false)]);
     assert!(stays(&mut lab, 0, SITES[0]));
     choose(&mut lab, 2, Some(1));

@@ -29,12 +29,12 @@ fn site() -> IpAddr {
 fn lab(users: &[&str], rate_max: Option<u64>) -> Lab {
     let mut lab = Lab::with(&[&["b"], users].concat());
     let offer = AdvertisedRoute::exit("0.0.0.0/0".parse().unwrap());
-    lab.command(EXIT, |node, now| node.handle_offers(vec![offer], now));
+    lab.command(EXIT, |node, now| node.naming_mut().handle_offers(vec![offer], now));
     set_rate(&mut lab, rate_max);
     lab.run(SECOND);
     let exit = lab.id(EXIT);
     for user in 2..lab.machines.len() {
-        lab.command(user, |node, _| node.handle_exit(Some(exit)));
+        lab.command(user, |node, _| node.naming_mut().handle_exit(Some(exit)));
     }
     lab
 }
@@ -194,7 +194,7 @@ fn budgets_apply_only_to_exit_traffic_on_exits() {
     }
     lab.run(SECOND / 10);
     assert_eq!((lab.received(EXIT).len(), lab.received(2).len()), (200, 200));
-    lab.command(EXIT, |node, now| node.handle_offers(vec![], now));
+    lab.command(EXIT, |node, now| node.naming_mut().handle_offers(vec![], now));
     assert!(lab.machines[EXIT].tables.routes.shares.is_empty());
 }
 

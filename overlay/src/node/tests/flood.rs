@@ -177,7 +177,7 @@ fn aimed(others: usize, minutes: usize) -> Vec<usize> {
     lab.run(10 * SECOND);
     let is_victim = |to: Remote| to.address().is_some_and(|to| to.ip().to_string() == "203.0.113.5");
     let victim = |port: u16| Candidate::new(([203, 0, 113, 5], port).into()).unwrap();
-    lab.command(others, |node, now| node.handle_candidates((1..=8).map(victim).collect(), now));
+    lab.command(others, |node, now| node.peering_mut().handle_candidates((1..=8).map(victim).collect(), now));
     lab.run(2 * SECOND);
     lab.machines[others].is_up = false;
     let minute = |_| {

@@ -30,11 +30,11 @@ pub(super) fn request(text: &str, key: u8, address: Option<&str>) -> GuestReques
 
 impl Lab {
     fn add_guest(&mut self, at: usize, guest: GuestRequest) -> Result<(), CommandError> {
-        self.command(at, |node, now| node.add_guest(guest, now))
+        self.command(at, |node, now| node.naming_mut().add_guest(guest, now))
     }
 
     fn guest(&self, at: usize, guest: &str) -> Option<ZoneGuest> {
-        self.machines[at].node.guests().into_iter().find(|view| view.name.as_str() == guest)
+        self.machines[at].node.naming().guests().into_iter().find(|view| view.name.as_str() == guest)
     }
 
     fn guest_address(&self, at: usize, guest: &str) -> IpAddr {
@@ -58,7 +58,7 @@ fn a_guest_gets_addresses_and_everybody_knows_them() {
         assert_eq!((phone.host, phone.host_name.as_str()), (lab.id(1), "b"));
         assert_eq!(phone.addresses(), lab.guest(1, "phone").unwrap().addresses());
         assert!(phone.addresses()[0].is_ipv4() && phone.addresses()[1].is_ipv6(), "{phone:?}");
-        let zone = lab.machines[at].node.zone();
+        let zone = lab.machines[at].node.naming().zone();
         assert_eq!(zone.guest(&name("phone"), None).map(|guest| guest.host), Some(lab.id(1)));
         assert_eq!(zone.addresses[&phone.addresses()[1]], name("phone"));
     }
@@ -115,7 +115,7 @@ fn a_requested_address_is_granted_if_it_is_free() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.add_guest(1, request("phone", 5, Some("10.7.0.77"))).unwrap();
     assert_eq!(
-        lab.machines[1].node.hosted_guests()[&0].v4,
+        lab.machines[1].node.naming().hosted_guests()[&0].v4,
         None,
         "the address must not be used before it is granted"
     );
@@ -184,9 +184,11 @@ fn guest_names_and_keys_must_be_unique() {
     }
     let error = lab.add_guest(1, request("tablet", 5, None)).unwrap_err();
     assert_eq!(error, CommandError::GuestKeyTaken(name("phone")));
-    let elsewhere = lab.command(0, |node, now| node.remove_guest(&name("phone"), now)).unwrap_err();
+    let elsewhere =
+        lab.command(0, |node, now| node.naming_mut().remove_guest(&name("phone"), now)).unwrap_err();
     assert_eq!(elsewhere.to_string(), "phone is a guest of b: remove it there, or on an admin's machine");
-    let unknown = lab.command(0, |node, now| node.remove_guest(&name("nobody"), now)).unwrap_err();
+    let unknown =
+        lab.command(0, |node, now| node.naming_mut().remove_guest(&name("nobody"), now)).unwrap_err();
     assert!(unknown.to_string().contains("hopmesh guest list"));
 }
 
@@ -194,7 +196,7 @@ fn guest_names_and_keys_must_be_unique() {
 fn a_removed_guest_is_gone_everywhere_even_after_a_restart() {
     let mut lab = with_a_phone();
     let address = lab.guest_address(1, "phone");
-    lab.command(1, |node, now| node.remove_guest(&name("phone"), now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().remove_guest(&name("phone"), now)).unwrap();
     assert!(lab.machines[1].hosted.is_empty(), "the guest must be removed at once");
     assert!(matches!(lab.outbound(1, &packet(lab.mesh(1)[0], address, b"x")), Outbound::Unreachable(..)));
     lab.run(2 * SECOND);
@@ -218,7 +220,7 @@ fn guests_survive_restarts_and_end_with_their_hosts_revocation() {
     for at in 0..3 {
         assert_eq!(lab.guest(at, "phone"), before, "at {at}");
     }
-    assert_eq!(lab.machines[1].node.hosted_guests().len(), 1);
+    assert_eq!(lab.machines[1].node.naming().hosted_guests().len(), 1);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(2 * SECOND);
     assert!(lab.guest(0, "phone").is_none() && lab.guest(2, "phone").is_none());
@@ -269,13 +271,14 @@ fn a_transient_guest_ends_with_its_node_and_can_return_with_its_address() {
     let mut lab = Lab::with(&["b"]);
     let settle = Duration::from_secs(20);
     for (name, key) in [("web", 1), ("gone", 2)] {
-        lab.command(1, |node, now| node.add_transient_guest(request(name, key, None), now)).unwrap();
+        lab.command(1, |node, now| node.naming_mut().add_transient_guest(request(name, key, None), now))
+            .unwrap();
     }
     lab.run(settle);
-    let web = lab.machines[0].node.guests().remove(1);
+    let web = lab.machines[0].node.naming().guests().remove(1);
     lab.restart(1);
     let again = request("web", 1, Some(&web.addresses()[0].to_string()));
-    lab.command(1, |node, now| node.add_transient_guest(again, now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().add_transient_guest(again, now)).unwrap();
     lab.run(settle);
-    assert_eq!(lab.machines[0].node.guests(), [web]);
+    assert_eq!(lab.machines[0].node.naming().guests(), [web]);
 }

@@ -16,20 +16,20 @@ const HOST: usize = 2;
 fn lab() -> Lab {
     let mut lab = Lab::with_two_admins();
     for (guest, key) in [("phone", 5), ("tablet", 6)] {
-        lab.command(HOST, |node, now| node.add_guest(request(guest, key, None), now)).unwrap();
+        lab.command(HOST, |node, now| node.naming_mut().add_guest(request(guest, key, None), now)).unwrap();
     }
     lab.run(2 * SECOND);
     lab
 }
 
 fn remove(lab: &mut Lab, at: usize, guest: &str) -> Result<GuestRevocation, CommandError> {
-    let result = lab.command(at, |node, now| node.revoke_guest(guest, now));
+    let result = lab.command(at, |node, now| node.naming_mut().revoke_guest(guest, now));
     lab.run(SECOND);
     result
 }
 
 fn addresses(lab: &Lab, guest: &str) -> Vec<IpAddr> {
-    lab.machines[HOST].node.select_guest(guest).unwrap().addresses()
+    lab.machines[HOST].node.naming().select_guest(guest).unwrap().addresses()
 }
 
 /// How many of these source addresses the founder accepts from the host.
@@ -43,7 +43,7 @@ fn accepted(lab: &mut Lab, sources: &[IpAddr]) -> usize {
 
 fn knows_phone(lab: &Lab, at: usize) -> bool {
     let node = &lab.machines[at].node;
-    node.is_guest("phone") || node.zone().guest(&"phone".parse().unwrap(), None).is_some()
+    node.naming().is_guest("phone") || node.naming().zone().guest(&"phone".parse().unwrap(), None).is_some()
 }
 
 #[test]
@@ -62,9 +62,9 @@ fn a_guest_is_removed_while_its_host_is_off_and_the_host_drops_it_later() {
     );
     let published = lab.machines[0].node.directory.registry().of_kind(Kind::Guest);
     assert_eq!(published.filter(|record| !record.is_tombstone()).count(), 1);
-    let again = lab.command(HOST, |node, now| node.add_guest(request("other", 5, None), now));
+    let again = lab.command(HOST, |node, now| node.naming_mut().add_guest(request("other", 5, None), now));
     assert_eq!(again, Err(CommandError::GuestKeyRemoved));
-    lab.command(HOST, |node, now| node.add_guest(request("phone", 7, None), now)).unwrap();
+    lab.command(HOST, |node, now| node.naming_mut().add_guest(request("phone", 7, None), now)).unwrap();
     lab.run(2 * SECOND);
     let new_phone = addresses(&lab, "phone");
     assert_eq!(accepted(&mut lab, &new_phone), 2, "a new phone must get the name and the address");
@@ -81,7 +81,7 @@ fn a_removed_guest_reaches_no_node_through_a_host_that_ignores_the_removal() {
     assert_eq!(accepted(&mut lab, &phone), 2);
     assert_eq!(remove(&mut lab, 1, "phone.c").unwrap().outdated, ["c".parse().unwrap()]);
     assert_eq!((accepted(&mut lab, &phone), accepted(&mut lab, &tablet)), (0, 2));
-    assert!(lab.machines[0].node.who_is(phone[0]).is_none());
+    assert!(lab.machines[0].node.naming().who_is(phone[0]).is_none());
     lab.restart(0);
     lab.run(40 * SECOND);
     assert_eq!((accepted(&mut lab, &phone), accepted(&mut lab, &tablet)), (0, 2));
@@ -105,16 +105,17 @@ fn a_member_removes_only_its_own_guests() {
 fn a_renamed_guest_keeps_its_addresses_and_loses_no_tags() {
     let mut lab = lab();
     let before = addresses(&lab, "phone");
-    let rename =
-        |lab: &mut Lab, old, new| lab.command(HOST, |node, now| node.rename_guest(old, name(new), now));
+    let rename = |lab: &mut Lab, old, new| {
+        lab.command(HOST, |node, now| node.naming_mut().rename_guest(old, name(new), now))
+    };
     assert_eq!(rename(&mut lab, "phone", "tablet"), Err(CommandError::NameTaken(name("tablet"))));
     assert_eq!(rename(&mut lab, "phone", "mobile"), Ok(name("phone")));
-    lab.command(0, |node, now| node.tag("tablet.c", vec![name("staff")], now)).unwrap();
+    lab.command(0, |node, now| node.access_mut().tag("tablet.c", vec![name("staff")], now)).unwrap();
     lab.run(2 * SECOND);
     assert_eq!(rename(&mut lab, "tablet", "pad"), Err(CommandError::GuestNameInUse(name("tablet"))));
     lab.restart(HOST);
     lab.run(10 * SECOND);
-    assert!(!knows_phone(&lab, 0) && lab.machines[0].node.is_guest("mobile"));
+    assert!(!knows_phone(&lab, 0) && lab.machines[0].node.naming().is_guest("mobile"));
     assert_eq!((accepted(&mut lab, &before), addresses(&lab, "mobile")), (2, before));
 }
 
@@ -125,8 +126,8 @@ fn commands_for_nodes_recognize_a_guest() {
     let subnet = "192.168.5.0/24".parse().unwrap();
     let address = [10, 7, 0, 99].into();
     lab.command(0, |node, now| {
-        assert_eq!(node.select_exit("phone").unwrap_err(), is_guest);
-        assert_eq!(node.ping("phone.c", SECOND, now).unwrap_err(), is_guest);
+        assert_eq!(node.naming().select_exit("phone").unwrap_err(), is_guest);
+        assert_eq!(node.peering_mut().ping("phone.c", SECOND, now).unwrap_err(), is_guest);
         assert_eq!(node.promote("phone", now).unwrap_err(), is_guest);
         assert_eq!(node.delegate("phone", vec![], now).unwrap_err(), is_guest);
         assert_eq!(node.approve_route("phone", subnet, now).unwrap_err(), is_guest);

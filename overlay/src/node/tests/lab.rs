@@ -183,9 +183,9 @@ impl Lab {
             network,
             deadline: self.now,
         };
-        machine.node.handle_candidates(remote.candidate().into_iter().collect(), self.now);
+        machine.node.peering_mut().handle_candidates(remote.candidate().into_iter().collect(), self.now);
         for contact in contacts {
-            machine.node.learn_contact(contact, Source::Invite, self.now);
+            machine.node.peering_mut().learn_contact(contact, Source::Invite, self.now);
         }
         self.machines.push(machine);
         self.poll(self.machines.len() - 1);
@@ -201,7 +201,7 @@ impl Lab {
         self.machines[at].clock_ahead_s = ahead_s;
         let unix_s = self.unix_s().saturating_add_signed(ahead_s);
         if self.machines[at].is_up {
-            self.command(at, |node, now| node.handle_wall_clock(unix_s, now));
+            self.command(at, |node, now| node.clock_mut().handle_wall_clock(unix_s, now));
         }
     }
 
@@ -225,7 +225,7 @@ impl Lab {
         machine.node = Node::new(params, now);
         machine.tables = machine.node.snapshot();
         machine.is_up = true;
-        machine.node.handle_candidates(machine.remote.candidate().into_iter().collect(), now);
+        machine.node.peering_mut().handle_candidates(machine.remote.candidate().into_iter().collect(), now);
         self.poll(at);
     }
 
@@ -265,7 +265,7 @@ impl Lab {
         self.machines[at].remote = underlay(host);
         let candidates: Vec<_> = self.machines[at].remote.candidate().into_iter().collect();
         if self.machines[at].is_up {
-            self.command(at, |node, now| node.handle_candidates(candidates, now));
+            self.command(at, |node, now| node.peering_mut().handle_candidates(candidates, now));
         }
     }
 
@@ -371,7 +371,7 @@ impl Lab {
     }
 
     pub(crate) fn view(&self, at: usize) -> View {
-        self.machines[at].node.view(self.now)
+        self.machines[at].node.status().view(self.now)
     }
 
     pub(crate) fn id(&self, at: usize) -> NodeId {

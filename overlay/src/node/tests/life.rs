@@ -45,7 +45,7 @@ fn sequences_are_not_reused_when_the_start_counter_cannot_be_written() {
         assert!(highest < sequence && sequence < (counted + 1) << 32, "{highest} {sequence}");
         publish(&mut lab, 1, crate::PublishedService { port, ..web() }).unwrap();
         lab.run(30 * SECOND);
-        assert_eq!(lab.machines[0].node.zone().services[&web().name].instances[0].port, port);
+        assert_eq!(lab.machines[0].node.naming().zone().services[&web().name].instances[0].port, port);
         highest = lab.machines[1].node.directory.next_sequence(&key, lab.now);
     }
 }
@@ -64,7 +64,7 @@ fn a_machine_with_neither_a_disk_nor_a_clock_is_reachable_after_each_start() {
         publish(&mut lab, 1, crate::PublishedService { port, ..web() }).unwrap();
         lab.run(60 * SECOND);
         assert!(lab.connected(0, 1) && lab.connected(1, 0));
-        assert_eq!(lab.machines[0].node.zone().services[&web().name].instances[0].port, port);
+        assert_eq!(lab.machines[0].node.naming().zone().services[&web().name].instances[0].port, port);
     }
 }
 
@@ -175,6 +175,7 @@ fn no_circuit_is_requested_for_a_directly_reachable_peer() {
     let circuits = |lab: &Lab| {
         lab.machines[1]
             .node
+            .peering()
             .sent()
             .iter()
             .find(|(kind, _)| *kind == "circuit")
@@ -215,7 +216,7 @@ fn a_machine_that_was_suspended_replaces_its_sessions_and_renews_its_services() 
     let key = key_of_service(lab.id(0), &web().name, None);
     let sequence = |lab: &Lab| lab.machines[1].node.directory.registry().get(&key).unwrap().body().sequence;
     let before = (lab.session(0, 1).unwrap().local_index, sequence(&lab));
-    lab.command(0, |node, now| node.handle_resume(now));
+    lab.command(0, |node, now| node.peering_mut().handle_resume(now));
     assert!(lab.session(0, 1).is_none(), "the old keys must be discarded");
     lab.run(3 * SECOND);
     assert!(lab.connected(0, 1) && lab.connected(1, 0));

@@ -75,7 +75,7 @@ fn act<T>(lab: &mut Lab, at: usize, command: impl FnOnce(&mut Node, Instant) -> 
 }
 
 fn tag(lab: &mut Lab, at: usize, machine: &str, tag: &str) {
-    act(lab, at, |node, now| node.tag(machine, vec![name(tag)], now));
+    act(lab, at, |node, now| node.access_mut().tag(machine, vec![name(tag)], now));
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn all_nodes_show_the_same_history_also_after_a_restart() {
     act(&mut lab, 1, |node, now| node.delegate("web", vec![name("git"), name("wiki")], now));
     act(&mut lab, 1, |node, now| node.approve_route("web", subnet, now));
     act(&mut lab, 0, |node, now| node.reject_route("web", subnet, now));
-    act(&mut lab, 0, |node, now| node.tag("web", vec![], now));
+    act(&mut lab, 0, |node, now| node.access_mut().tag("web", vec![], now));
     act(&mut lab, 0, |node, now| node.recovery_keys(None, now));
     act(&mut lab, 1, |node, now| node.revoke("web", now));
     let history = agreed(&lab, &[0, 1]);
@@ -138,7 +138,7 @@ fn renewals_and_addresses_for_guests_are_no_events() {
     let claims = lab.view(1).own;
     act(&mut lab, 0, |node, now| node.with_membership(|it, context| it.reissue(claims, context), now));
     let guest = GuestRequest { name: name("phone"), key: GuestKey([5; 32]), address: None };
-    act(&mut lab, 1, |node, now| node.add_guest(guest, now));
+    act(&mut lab, 1, |node, now| node.naming_mut().add_guest(guest, now));
     lab.run(5 * SECOND);
     assert!(!lab.view(1).own.prefixes.is_empty());
     assert_eq!(agreed(&lab, &[0, 1]), before);

@@ -14,13 +14,13 @@ const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn machine(lab: &Lab, at: usize, name: &str) -> MachineView {
-    let machines = lab.machines[at].node.machines(lab.now);
+    let machines = lab.machines[at].node.presence().machines(lab.now);
     machines.into_iter().find(|machine| machine.name.as_str() == name).unwrap()
 }
 
 /// The names of the machines that are not online.
 fn offline(lab: &Lab, at: usize) -> Vec<String> {
-    let machines = lab.machines[at].node.machines(lab.now).into_iter();
+    let machines = lab.machines[at].node.presence().machines(lab.now).into_iter();
     machines.filter(|it| it.presence.is_online != Some(true)).map(|it| it.name.to_string()).collect()
 }
 
@@ -36,7 +36,7 @@ fn stop(lab: &mut Lab, at: usize) {
 }
 
 fn set_guest_session(lab: &mut Lab, age: Option<Duration>) {
-    lab.command(1, |node, now| node.handle_guest_sessions(|_| age, now));
+    lab.command(1, |node, now| node.presence_mut().handle_guest_sessions(|_| age, now));
     lab.run(6 * SECOND);
 }
 
@@ -54,7 +54,7 @@ pub(super) fn large() -> Lab {
 fn the_system_and_the_last_sighting_survive_a_restart() {
     let mut lab = Lab::with(&["b"]);
     let report = MachineReport::new("Debian 12", "1.2.3");
-    lab.command(1, |node, now| node.handle_machine_report(report.clone(), now));
+    lab.command(1, |node, now| node.presence_mut().handle_machine_report(report.clone(), now));
     lab.run(10 * MINUTE);
     let gone_s = lab.unix_s();
     stop(&mut lab, 1);
@@ -119,9 +119,9 @@ fn a_node_refutes_the_report_that_it_is_gone() {
     let content = Content::Sightings { node: lab.id(2), page: 0, sightings: vec![lie] };
     let record = content.sign(1, lab.unix_s(), &lab.machines[2].identity().signing, None).unwrap();
     lab.command(0, |node, now| node.consume_record(record.bytes(), None, None, now));
-    assert_eq!(lab.machines[0].node.absent_node(&lie), Some(node));
+    assert_eq!(lab.machines[0].node.presence().absent_node(&lie), Some(node));
     lab.run(10 * SECOND);
-    assert!(lab.machines.iter().all(|machine| machine.node.absent_node(&lie).is_none()));
+    assert!(lab.machines.iter().all(|machine| machine.node.presence().absent_node(&lie).is_none()));
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_report_that_its_author_withdraws_is_not_repeated() {
         let record = content.sign(sequence, lab.unix_s(), &lab.machines[2].identity().signing, None).unwrap();
         lab.command(0, |node, now| {
             node.consume_record(record.bytes(), None, None, now);
-            node.review_sightings(now);
+            node.presence_mut().review_sightings(now);
         });
     }
     assert_eq!(lab.machines[0].node.directory.registry().of_owner(Kind::Sightings, lab.id(0)).count(), 0);
@@ -146,7 +146,7 @@ fn a_report_that_its_author_withdraws_is_not_repeated() {
 #[test]
 fn a_guest_is_online_while_it_and_its_host_are() {
     let mut lab = Lab::with(&["b"]);
-    lab.command(1, |node, now| node.add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
     set_guest_session(&mut lab, None);
     assert_eq!(machine(&lab, 0, "phone").presence.last_seen_s, None);
     set_guest_session(&mut lab, Some(SECOND));
@@ -167,7 +167,7 @@ fn an_older_host_does_not_tell_whether_its_guest_is_online() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].revisions = range(1, 4);
     lab.restart(1);
-    lab.command(1, |node, now| node.add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
     set_guest_session(&mut lab, Some(SECOND));
     assert_eq!(machine(&lab, 0, "phone").presence.is_online, None);
 }
@@ -189,13 +189,13 @@ fn sightings_are_seldom_written_and_forget_former_members() {
 fn any_admin_renames_a_member_that_is_off() {
     let mut lab = Lab::with_two_admins();
     let name = |text: &str| text.parse::<Name>().unwrap();
-    lab.command(2, |node, now| node.add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(2, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
     lab.run(SECOND);
     stop(&mut lab, 2);
     lab.command(1, |node, now| node.rename(Some("c"), name("nas"), now)).unwrap();
     lab.run(MINUTE);
     assert_eq!(offline(&lab, 0), ["nas", "phone"]);
-    let guest = lab.command(1, |node, now| node.rename_guest("phone", name("mobile"), now));
+    let guest = lab.command(1, |node, now| node.naming_mut().rename_guest("phone", name("mobile"), now));
     assert_eq!(guest, Err(CommandError::GuestElsewhere(name("phone"), name("nas"))));
     lab.restart(2);
     lab.run(10 * SECOND);

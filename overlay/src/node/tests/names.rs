@@ -23,13 +23,13 @@ fn publish_anyway(lab: &mut Lab, at: usize, name: &Name) {
 
 /// The host of a guest, as a machine sees it.
 fn host(lab: &Lab, at: usize, guest: &Name) -> Option<NodeId> {
-    lab.machines[at].node.zone().guest(guest, None).map(|guest| guest.host)
+    lab.machines[at].node.naming().zone().guest(guest, None).map(|guest| guest.host)
 }
 
 /// The founder `a`, `b`, and the younger `c`, whose guest `phone` is already known to the admin.
 fn with_a_phone() -> (Lab, Name) {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(2, |node, now| node.add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(2, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
     lab.run(10 * SECOND);
     (lab, name("phone"))
 }
@@ -56,7 +56,7 @@ fn no_guest_takes_the_name_of_a_service() {
     let mut lab = Lab::with(&["b", "c"]);
     publish(&mut lab, 2, web()).unwrap();
     lab.run(10 * SECOND);
-    let refused = lab.command(1, |node, now| node.add_guest(request("web", 5, None), now));
+    let refused = lab.command(1, |node, now| node.naming_mut().add_guest(request("web", 5, None), now));
     assert_eq!(refused, Err(CommandError::NameTaken(name("web"))));
     let content =
         Content::Guest { host: lab.id(1), name: name("web"), key: wire::GuestKey([5; 32]), ipv4: None };
@@ -64,7 +64,7 @@ fn no_guest_takes_the_name_of_a_service() {
     lab.command(1, |node, now| node.publish_lease(&content, &key, 0, BTreeMap::new(), now));
     lab.run(5 * SECOND);
     for at in 0..3 {
-        let zone = lab.machines[at].node.zone();
+        let zone = lab.machines[at].node.naming().zone();
         assert_eq!(zone.services.get(&name("web")).map(|service| service.owner), Some(lab.id(2)), "{at}");
     }
 }
@@ -83,7 +83,7 @@ fn nobody_joins_under_the_name_of_a_guest() {
     assert_eq!(lab.view(d).own.name, name("phone-2"));
     // This invite reserves a name that a guest takes afterwards.
     let invite = lab.invite(0, &InviteRequest { name: Some(name("tablet")), ..any_member() });
-    lab.command(2, |node, now| node.add_guest(request("tablet", 6, None), now)).unwrap();
+    lab.command(2, |node, now| node.naming_mut().add_guest(request("tablet", 6, None), now)).unwrap();
     lab.run(SECOND);
     let late = lab.apply(&invite, "tablet");
     lab.run(SECOND);
@@ -97,7 +97,7 @@ fn a_node_given_a_guests_name_during_a_partition_is_renamed() {
     let joiner = nat::Remote::udp(([192, 0, 2, 10 + lab.applicants.len() as u8], 7000).into());
     let side = [lab.machines[1].remote, joiner];
     lab.lose = Box::new(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
-    lab.command(2, |node, now| node.add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(2, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
     let invite = lab.invite(1, &any_member());
     let d = lab.apply(&invite, "phone");
     lab.run(10 * SECOND);
@@ -108,14 +108,14 @@ fn a_node_given_a_guests_name_during_a_partition_is_renamed() {
     assert_eq!(lab.view(d).own.name, name("phone-2"));
     for at in 0..4 {
         assert_eq!(host(&lab, at, &name("phone")), Some(lab.id(2)), "{at}");
-        assert_eq!(lab.machines[at].node.zone().nodes[&name("phone-2")].node, lab.id(d));
+        assert_eq!(lab.machines[at].node.naming().zone().nodes[&name("phone-2")].node, lab.id(d));
     }
 }
 
 #[test]
 fn a_joiner_is_settled_once_it_knows_all_names() {
     let mut lab = Lab::with(&["b", "c"]);
-    assert!(Lab::new().machines[0].node.is_settled(), "a founder without peers must be settled");
+    assert!(Lab::new().machines[0].node.naming().is_settled(), "a founder without peers must be settled");
     publish(&mut lab, 2, web()).unwrap();
     lab.run(10 * SECOND);
     let invite = lab.invite(0, &any_member());
@@ -123,13 +123,13 @@ fn a_joiner_is_settled_once_it_knows_all_names() {
     lab.run(SECOND);
     let d = lab.move_in(applicant);
     let names = |lab: &Lab| {
-        let zone = lab.machines[d].node.zone();
+        let zone = lab.machines[d].node.naming().zone();
         (zone.nodes.len(), zone.services.len())
     };
-    assert!(!lab.machines[d].node.is_settled());
+    assert!(!lab.machines[d].node.naming().is_settled());
     let passed = (1..1000).find(|_| {
         lab.run(Duration::from_millis(1));
-        lab.machines[d].node.is_settled()
+        lab.machines[d].node.naming().is_settled()
     });
     assert_eq!(names(&lab), (4, 1));
     assert!(passed.is_some_and(|ms| ms < 500), "{passed:?}");

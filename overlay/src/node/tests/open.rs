@@ -83,7 +83,7 @@ fn shared_service(text: &str) -> PublishedService {
 
 fn list(lab: &mut Lab) {
     for at in [0, 1] {
-        lab.command(at, |node, now| node.publish(shared_service("chess"), now)).unwrap();
+        lab.command(at, |node, now| node.naming_mut().publish(shared_service("chess"), now)).unwrap();
         lab.run(3 * SECOND);
     }
 }
@@ -114,11 +114,11 @@ fn a_public_member_publishes_only_instances_and_only_while_it_is_listed() {
 fn a_publisher_lists_a_new_instance_as_soon_as_it_signs_the_record() {
     let (mut lab, _) = garden();
     for service in ["chess", "go"] {
-        lab.command(0, |node, now| node.publish(shared_service(service), now)).unwrap();
+        lab.command(0, |node, now| node.naming_mut().publish(shared_service(service), now)).unwrap();
     }
     let node = &lab.machines[0].node;
     assert_eq!(node.directory.registry().of_kind(Kind::Service).count(), 2);
-    assert_eq!(node.zone().services.values().flat_map(|service| service.healthy()).count(), 2);
+    assert_eq!(node.naming().zone().services.values().flat_map(|service| service.healthy()).count(), 2);
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn a_member_of_an_open_network_denies_everything_without_a_policy() {
     let network = crate::state::Network { policy_number: None, ..lab.machines[1].network().clone() };
     lab.machines[1].files.remove(&StateFile::Records);
     lab.restart_as(1, lab.machines[1].node.identity.clone(), &network);
-    assert!(!lab.machines[1].node.policy().document.allows_all());
+    assert!(!lab.machines[1].node.access().policy().document.allows_all());
     assert!(lab.machines[1].tables.peer(0).unwrap().filter.is_some());
 }
 

@@ -118,7 +118,7 @@ fn local_fragmentation_starts_an_mtu_search() {
     assert_eq!(lab.mtu(0, 1), measured(8940));
     lab.datagram_max = 1472;
     let to = lab.machines[1].remote;
-    lab.command(0, |node, now| node.handle_too_long(to, now));
+    lab.command(0, |node, now| node.peering_mut().handle_too_long(to, now));
     lab.chat(SECOND / 2);
     assert_eq!(lab.mtu(0, 1), measured(1440));
 }

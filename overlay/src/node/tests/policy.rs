@@ -25,19 +25,20 @@ pub(super) fn publish(lab: &mut Lab, at: usize, text: &str) -> Result<(), Comman
 }
 
 pub(super) fn publish_file(lab: &mut Lab, at: usize, name: &str, text: &str) -> Result<(), CommandError> {
-    let policy = lab.machines[at].node.policy().clone();
+    let policy = lab.machines[at].node.access().policy().clone();
     let files = files::with(&policy.files.unwrap_or_default(), name, text);
-    let outcome = lab.command(at, |node, now| node.set_policy(&files, policy.history.heads(), now));
+    let outcome =
+        lab.command(at, |node, now| node.access_mut().set_policy(&files, policy.history.heads(), now));
     lab.run(SECOND);
     outcome.map(drop)
 }
 
 pub(super) fn document(lab: &Lab, at: usize) -> String {
-    files::rules(lab.machines[at].node.policy().files.as_ref().unwrap()).to_owned()
+    files::rules(lab.machines[at].node.access().policy().files.as_ref().unwrap()).to_owned()
 }
 
 fn authors(lab: &Lab, at: usize) -> Vec<String> {
-    let versions = lab.machines[at].node.policy().history.versions();
+    let versions = lab.machines[at].node.access().policy().history.versions();
     versions.iter().map(|version| version.author.claims().name.to_string()).collect()
 }
 
@@ -213,10 +214,10 @@ fn tags_come_from_admins_and_expectations_follow_them() {
     let fails = |lab: &Lab| lab.view(joiner).problems.iter().any(|problem| problem.contains("expectation"));
     assert!(!fails(&lab));
     assert_eq!(
-        lab.command(1, |node, now| node.tag("b", vec![name("staff")], now)),
+        lab.command(1, |node, now| node.access_mut().tag("b", vec![name("staff")], now)),
         Err(CommandError::NotAdmin)
     );
-    lab.command(0, |node, now| node.tag("b", vec![name("staff")], now)).unwrap();
+    lab.command(0, |node, now| node.access_mut().tag("b", vec![name("staff")], now)).unwrap();
     assert!(reaches(&mut lab, 1, 0) && fails(&lab));
 }
 
@@ -225,14 +226,17 @@ fn another_device_does_not_inherit_the_tags_of_a_guest() {
     let mut lab = Lab::with(&["b"]);
     let add = |lab: &mut Lab, key: u8| {
         let request = GuestRequest { name: name("phone"), key: GuestKey([key; 32]), address: None };
-        lab.command(1, |node, now| node.add_guest(request, now)).unwrap();
+        lab.command(1, |node, now| node.naming_mut().add_guest(request, now)).unwrap();
         lab.run(5 * SECOND);
     };
-    let tags = |lab: &Lab| lab.machines[0].node.inventory().machines[2].tags.clone();
+    let tags = |lab: &Lab| lab.machines[0].node.access().inventory().machines[2].tags.clone();
     add(&mut lab, 1);
-    assert_eq!(lab.command(0, |node, now| node.tag("phone", vec![name("staff")], now)).unwrap(), "phone@b");
+    assert_eq!(
+        lab.command(0, |node, now| node.access_mut().tag("phone", vec![name("staff")], now)).unwrap(),
+        "phone@b"
+    );
     assert_eq!(tags(&lab), [name("staff")]);
-    lab.command(1, |node, now| node.remove_guest(&name("phone"), now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().remove_guest(&name("phone"), now)).unwrap();
     lab.run(5 * SECOND);
     add(&mut lab, 2);
     assert_eq!(tags(&lab), []);
@@ -251,14 +255,14 @@ fn rego_is_evaluated_once_and_senders_wait_for_its_answer() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, &only(&[])).unwrap();
     publish_file(&mut lab, 0, "teams.rego", "package hopmesh").unwrap();
-    let request = lab.machines[1].node.poll_rego().unwrap();
+    let request = lab.machines[1].node.access_mut().poll_rego().unwrap();
     assert!(!reaches(&mut lab, 0, 1) && lab.machines[1].unreachable.is_empty());
     let all = RegoResult { document: "teams.rego".to_owned(), ports: Ok(Ports::all()), grants: vec![] };
     let results = request.pairs.iter().map(|pair| (pair.clone(), all.clone())).collect();
-    lab.command(1, |node, _| node.handle_rego(&request, results));
+    lab.command(1, |node, _| node.access_mut().handle_rego(&request, results));
     lab.run(300 * SECOND);
     assert!(reaches(&mut lab, 0, 1));
-    assert_eq!(lab.machines[1].node.poll_rego(), None);
+    assert_eq!(lab.machines[1].node.access_mut().poll_rego(), None);
 }
 
 #[test]
@@ -277,15 +281,15 @@ fn revoking_the_author_of_the_only_policy_opens_nothing() {
 #[test]
 fn a_rename_during_a_partition_does_not_bring_a_tag_back() {
     let mut lab = Lab::with_two_admins();
-    lab.command(0, |node, now| node.tag("c", vec![name("it")], now)).unwrap();
+    lab.command(0, |node, now| node.access_mut().tag("c", vec![name("it")], now)).unwrap();
     lab.run(SECOND);
     isolate(&mut lab, 0);
-    lab.command(0, |node, now| node.tag("c", vec![], now)).unwrap();
+    lab.command(0, |node, now| node.access_mut().tag("c", vec![], now)).unwrap();
     for (old, new) in [("c", "d"), ("d", "e")] {
         lab.command(1, |node, now| node.rename(Some(old), name(new), now)).unwrap();
     }
     heal(&mut lab);
-    assert!(lab.machines[1].node.inventory().machines.iter().all(|machine| machine.tags.is_empty()));
+    assert!(lab.machines[1].node.access().inventory().machines.iter().all(|machine| machine.tags.is_empty()));
 }
 
 #[test]
@@ -293,8 +297,9 @@ fn a_wire_needs_both_grants_and_is_undecided_while_rego_runs() {
     let mut lab = Lab::with(&["b"]);
     let address = wire::datagram::VwireAddress::new(1, false).unwrap();
     let end = crate::VwireEnd { peer: lab.id(1), address, is_ethernet: false };
-    let check =
-        |lab: &Lab, end, service| lab.machines[0].node.check_vwire(&end, service).map(|it| it.is_ok());
+    let check = |lab: &Lab, end, service| {
+        lab.machines[0].node.peering().check_vwire(&end, service).map(|it| it.is_ok())
+    };
     assert_eq!(check(&lab, end, "lan"), Some(true));
     let rules = "[[allow]]\nfrom = 'node:a'\nto = 'wire:*'\n[[allow]]\nfrom = 'node:b'\nto = 'offer:db'\n";
     publish(&mut lab, 0, &(only(&[]) + rules)).unwrap();
@@ -305,8 +310,9 @@ fn a_wire_needs_both_grants_and_is_undecided_while_rego_runs() {
     let grants = vec![policy::Grant { action: "offer", pattern: "lan".to_owned(), uid: None }];
     let result = RegoResult { document: "x.rego".to_owned(), ports: Ok(Ports::default()), grants };
     lab.command(0, |node, _| {
-        let request = node.poll_rego().unwrap();
-        node.handle_rego(&request, request.pairs.iter().map(|pair| (pair.clone(), result.clone())).collect());
+        let request = node.access_mut().poll_rego().unwrap();
+        node.access_mut()
+            .handle_rego(&request, request.pairs.iter().map(|pair| (pair.clone(), result.clone())).collect());
     });
     assert_eq!(["lan", "other"].map(|service| check(&lab, end, service)), [Some(true), Some(false)]);
 }
@@ -326,7 +332,7 @@ mod long {
             publish(&mut lab, 0, &text).unwrap();
             assert!(document(&lab, 2) == text, "version {seed}");
         }
-        let history = &lab.machines[2].node.policy().history;
+        let history = &lab.machines[2].node.access().policy().history;
         assert!(history.versions().iter().any(|version| history.follows_gap(version)));
     }
 }

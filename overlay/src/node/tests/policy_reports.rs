@@ -10,7 +10,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// The versions on each machine, as one node knows them.
 fn versions(lab: &Lab, at: usize) -> Vec<Option<Vec<ChunkId>>> {
-    let machines = lab.machines[at].node.machine_policies();
+    let machines = lab.machines[at].node.access().machine_policies();
     machines.into_iter().map(|machine| machine.report.map(|report| report.versions)).collect()
 }
 
@@ -19,10 +19,10 @@ fn a_machine_that_missed_a_version_is_shown_until_it_catches_up() {
     let mut lab = Lab::with(&["b", "c"]);
     assert_eq!(versions(&lab, 1), vec![Some(vec![]); 3]);
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
-    let first = Some(lab.machines[0].node.policy().history.heads());
+    let first = Some(lab.machines[0].node.access().policy().history.heads());
     lab.machines[2].is_up = false;
     publish(&mut lab, 0, &only(&["node:b"])).unwrap();
-    let second = Some(lab.machines[0].node.policy().history.heads());
+    let second = Some(lab.machines[0].node.access().policy().history.heads());
     assert_eq!(versions(&lab, 1), [second.clone(), second.clone(), first]);
     lab.restart(2);
     lab.run(10 * SECOND);
@@ -33,7 +33,7 @@ fn a_machine_that_missed_a_version_is_shown_until_it_catches_up() {
 fn a_machine_that_cannot_read_the_policy_reports_that_it_is_closed() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, "syntax of a later version").unwrap();
-    assert!(lab.machines[0].node.machine_policies()[1].report.as_ref().unwrap().is_closed);
+    assert!(lab.machines[0].node.access().machine_policies()[1].report.as_ref().unwrap().is_closed);
 }
 
 #[test]
@@ -43,12 +43,12 @@ fn nodes_that_would_not_apply_a_policy_are_named() {
         lab.machines[at].revisions = Revisions::new(Revision::FIRST, highest).unwrap();
         lab.restart(at);
     }
-    lab.command(0, |node, now| node.handle_rego_support(now));
+    lab.command(0, |node, now| node.access_mut().handle_rego_support(now));
     lab.run(5 * SECOND);
     let warnings = |name: &str, text: &str| {
         let files = files::with(&files::with(&Default::default(), files::RULES, &only(&[])), name, text);
         let document = Document::parse(files::rules(&files)).unwrap();
-        lab.machines[0].node.policy_warnings(&files, &document, lab.now).join("\n")
+        lab.machines[0].node.access().policy_warnings(&files, &document, lab.now).join("\n")
     };
     let plain = warnings(files::RULES, &only(&["node:a"]));
     assert_eq!(plain, "the older Hopmesh on b ignores policies and allows all traffic: upgrade it first");

@@ -78,7 +78,7 @@ fn changes_on_both_sides_of_a_partition_merge_afterwards() {
     lab.lose = Box::new(move |flight| flight.from == c || flight.to == c);
     lab.command(0, |node, now| node.assign("b", "10.7.0.77".parse().unwrap(), now)).unwrap();
     let moved = vec![Candidate::new("192.0.2.12:7000".parse().unwrap()).unwrap()];
-    lab.command(2, |node, now| node.handle_candidates(moved, now));
+    lab.command(2, |node, now| node.peering_mut().handle_candidates(moved, now));
     lab.run(200 * SECOND);
     assert!(!lab.connected(0, 2));
     lab.lose = Box::new(|_| false);

@@ -212,7 +212,7 @@ fn only_the_first_openers_have_a_low_ttl() {
         // The joiner repeats its record, which must not restart the low TTLs.
         let word = word(&invite, &Identity::generate([9; 32]), &["55.0.0.1:1"], UNIX_S + n);
         let bytes = word.seal(slot.seal_key(), [4; 12]);
-        lab.machines[0].node.handle_dht(DhtEvent::Value { seed: *slot.seed(), bytes }, now);
+        lab.machines[0].node.peering_mut().handle_dht(DhtEvent::Value { seed: *slot.seed(), bytes }, now);
         for _ in 0..4 {
             now += OPENER_INTERVAL;
             let mut output = lab.machines[0].node.poll_output(now);

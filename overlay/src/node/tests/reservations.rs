@@ -28,13 +28,13 @@ fn head(lab: &Lab, publisher: usize, generation: u64, is_deleted: bool) -> Workl
 
 fn show(lab: &mut Lab, machines: &[usize], heads: &[WorkloadHead]) {
     for at in machines {
-        lab.command(*at, |node, _| node.handle_workloads(heads.to_vec()));
+        lab.command(*at, |node, _| node.naming_mut().handle_workloads(heads.to_vec()));
     }
     lab.run(SETTLE);
 }
 
 fn unpublish(lab: &mut Lab, at: usize) {
-    lab.command(at, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
+    lab.command(at, |node, now| node.naming_mut().unpublish(&name("web"), None, now)).unwrap();
     lab.run(SETTLE);
 }
 
@@ -49,7 +49,7 @@ fn a_name_in_a_rule_stays_with_its_owner_until_an_admin_moves_it() {
     lab.run(40 * SETTLE);
     let taken = |holder| Err(PublishError::Taken { name: name("web"), holder: name(holder) });
     assert_eq!(publish(&mut lab, 1, web()), taken("c"));
-    let guest = lab.command(1, |node, now| node.add_guest(request("web", 5, None), now));
+    let guest = lab.command(1, |node, now| node.naming_mut().add_guest(request("web", 5, None), now));
     assert_eq!(guest, Err(CommandError::NameTaken(name("web"))));
 
     let invite = lab.invite(0, &replacing("c"));
@@ -85,7 +85,7 @@ fn only_hosts_can_publish_under_the_names_of_a_workload() {
     let labels = [("type".to_owned(), "web".to_owned())].into();
     publish(&mut lab, 2, PublishedService { name: name("bait"), labels, ..web() }).unwrap();
     for (guest, key) in [("web-0", 5), ("web-etcd", 6)] {
-        lab.command(2, |node, now| node.add_guest(request(guest, key, None), now)).unwrap();
+        lab.command(2, |node, now| node.naming_mut().add_guest(request(guest, key, None), now)).unwrap();
     }
     lab.run(SETTLE);
     let [deployed, reported, forged] =
@@ -94,7 +94,7 @@ fn only_hosts_can_publish_under_the_names_of_a_workload() {
     assert_eq!(seen(&lab, 3), Some((eve, vec![eve])), "a host alone takes no attested name");
 
     show(&mut lab, &honest, &[deployed.clone(), forged]);
-    let zone = lab.machines[3].node.zone();
+    let zone = lab.machines[3].node.naming().zone();
     assert!(zone.guests.is_empty() && zone.services[&name("bait")].instances[0].labels.is_empty());
     assert_eq!(seen(&lab, 3), None, "the name is reserved while no replica runs");
     assert_eq!(publish(&mut lab, 3, web()), Err(PublishError::WorkloadName(name("web"))));
@@ -117,23 +117,24 @@ fn the_host_of_another_workload_takes_no_name_of_a_replica() {
     super::policy::publish(&mut lab, 0, policy).unwrap();
     let mut heads = vec![head(&lab, 0, 1, false)];
     for (guest, key) in [("web-0", 5), ("web-etcd-0", 6)] {
-        lab.command(1, |node, now| node.add_guest(request(guest, key, None), now)).unwrap();
+        lab.command(1, |node, now| node.naming_mut().add_guest(request(guest, key, None), now)).unwrap();
         heads.push(WorkloadHead { name: name(guest), is_service: true, ..head(&lab, 1, 1, false) });
     }
     show(&mut lab, &[0], &heads);
-    assert_eq!(lab.machines[0].node.guests().len(), 2);
-    assert!(lab.machines[0].node.zone().guests.is_empty());
+    assert_eq!(lab.machines[0].node.naming().guests().len(), 2);
+    assert!(lab.machines[0].node.naming().zone().guests.is_empty());
 }
 
 #[test]
 fn an_etcd_accepts_only_its_workload_without_a_policy() {
     let mut lab = Lab::with(&["eve"]);
     for (guest, key) in [("db-etcd-0", 5), ("db-0", 6)] {
-        lab.command(0, |node, now| node.add_transient_guest(request(guest, key, None), now)).unwrap();
+        lab.command(0, |node, now| node.naming_mut().add_transient_guest(request(guest, key, None), now))
+            .unwrap();
     }
     lab.run(SETTLE);
     let source = lab.mesh(1)[1];
-    for guest in lab.machines[1].node.guests() {
+    for guest in lab.machines[1].node.naming().guests() {
         let address = *guest.addresses().last().unwrap();
         lab.outbound(1, &packet(source, address, guest.name.as_str().as_bytes()));
     }

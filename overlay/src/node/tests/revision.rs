@@ -40,7 +40,7 @@ fn publish(lab: &mut Lab) {
     for at in 0..lab.machines.len() {
         let name = format!("phone-{at}").parse().unwrap();
         let guest = GuestRequest { name, key: GuestKey([at as u8 + 1; 32]), address: None };
-        lab.command(at, |node, now| node.add_guest(guest, now)).unwrap();
+        lab.command(at, |node, now| node.naming_mut().add_guest(guest, now)).unwrap();
         offer(lab, at, at);
     }
 }
@@ -48,7 +48,7 @@ fn publish(lab: &mut Lab) {
 fn offer(lab: &mut Lab, at: usize, subnet: usize) {
     let prefix = format!("192.168.{subnet}.0/24").parse().unwrap();
     let offers = vec![AdvertisedRoute { prefix, behind: None, is_masqueraded: true }];
-    lab.command(at, |node, now| node.handle_offers(offers, now));
+    lab.command(at, |node, now| node.naming_mut().handle_offers(offers, now));
 }
 
 /// How many records of a kind a machine holds.
@@ -59,7 +59,7 @@ fn held(lab: &Lab, at: usize, kind: Kind) -> usize {
 /// Messages that a machine has sent to compare records, and the records.
 pub(super) fn compared(lab: &Lab, at: usize) -> u64 {
     let kinds = ["have", "want", "digests", "record", "news"];
-    let sent = lab.machines[at].node.sent().clone();
+    let sent = lab.machines[at].node.peering().sent().clone();
     sent.iter().filter(|(kind, _)| kinds.contains(kind)).map(|(_, tally)| tally.datagrams).sum()
 }
 
@@ -111,14 +111,14 @@ fn nodes_of_different_revisions_form_one_network() {
         );
         assert_eq!(held(&lab, at, Kind::Member), versions.len());
         let name = format!("phone-{at}").parse().unwrap();
-        let is_known = lab.machines[0].node.guests().iter().any(|guest| guest.name == name);
+        let is_known = lab.machines[0].node.naming().guests().iter().any(|guest| guest.name == name);
         assert_eq!(is_known, version == BOTH, "{name}");
     }
 }
 
 /// Messages of a kind that a machine has sent.
 fn sent(lab: &Lab, at: usize, kind: &str) -> u64 {
-    let sent = lab.machines[at].node.sent();
+    let sent = lab.machines[at].node.peering().sent();
     sent.iter().find(|(name, _)| *name == kind).map_or(0, |(_, tally)| tally.datagrams)
 }
 
@@ -138,7 +138,7 @@ fn an_older_revision_does_not_request_unknown_record_kinds() {
     let wants = sent(&lab, 1, "want");
     lab.lose = Box::new(|_| true);
     let moved = wire::Candidate::new("192.0.2.99:1".parse().unwrap()).unwrap();
-    lab.command(1, |node, now| node.handle_candidates(vec![moved], now));
+    lab.command(1, |node, now| node.peering_mut().handle_candidates(vec![moved], now));
     lab.run(SECOND);
     lab.lose = Box::new(|_| false);
     lab.run(30 * SECOND);
@@ -238,7 +238,7 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
             let problems = lab.view(at).problems;
             let sentence = format!("{}, so there is no session. {}", words[0], words[1]);
             assert!(problems.contains(&sentence), "{asks} asks: {problems:?}");
-            let why = lab.machines[at].node.why(&lab.id(1 - at), lab.now).unwrap();
+            let why = lab.machines[at].node.status().why(&lab.id(1 - at), lab.now).unwrap();
             assert_eq!((&why.reason[..], &why.advice[..]), (words[0], &[words[1].to_owned()][..]));
             assert_eq!(lab.peer(at, 1 - at).unwrap().revision, None);
         }

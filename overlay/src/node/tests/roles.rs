@@ -69,11 +69,11 @@ fn abuse(lab: &mut Lab, void: &Chain) -> NodeId {
     let invented = Claims { node: eve.node(), noise_key: eve.noise_key(), ..renamed.clone() };
     let commitment = Commitment::of(&network, &NetworkSecret::new(99, [9; 32]));
     let epoch = Epoch { number: 99, commitment, nodes: vec![], revocations: 0 };
-    let phone = lab.machines[MEMBER].node.select_guest("phone").unwrap();
+    let phone = lab.machines[MEMBER].node.naming().select_guest("phone").unwrap();
     let guest =
         RemovedGuest { name: phone.name, host: member.claims().ipv6(), key: phone.key, ipv4: phone.v4 };
     let files = policy::files::with(&Default::default(), policy::files::RULES, &only(&["node:b"]));
-    let parents = lab.machines[FOUNDER].node.policy().history.heads();
+    let parents = lab.machines[FOUNDER].node.access().policy().history.heads();
     let chunks =
         PolicyVersion::sign(VersionHeader { number: 99, signed_s: 1, parents }, &files, void, &signing);
     let mut contents = vec![
@@ -97,14 +97,17 @@ fn assert_unharmed(lab: &Lab, invented: NodeId, policy: &str) {
             "at {at}"
         );
         assert!(node.members().credentials(&invented).is_none(), "at {at}");
-        assert!(node.membership.latest_epoch() < 99 && node.select_guest("phone").is_ok(), "at {at}");
+        assert!(
+            node.membership.latest_epoch() < 99 && node.naming().select_guest("phone").is_ok(),
+            "at {at}"
+        );
         assert_eq!(document(lab, at), policy, "at {at}");
     }
 }
 
 fn with_a_phone_and_a_policy() -> (Lab, String) {
     let mut lab = Lab::with_two_admins();
-    lab.command(MEMBER, |node, now| node.add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(MEMBER, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
     let policy = only(&["everyone"]);
     publish(&mut lab, ADMIN, &policy).unwrap();
     (lab, policy)
@@ -118,11 +121,11 @@ fn a_promoted_member_works_as_an_admin_without_a_restart() {
     lab.run(SECOND);
     lab.machines[FOUNDER].is_up = false;
     publish_service(&mut lab, MEMBER, web()).unwrap();
-    lab.command(MEMBER, |node, now| node.add_guest(request("phone", 5, None), now)).unwrap();
+    lab.command(MEMBER, |node, now| node.naming_mut().add_guest(request("phone", 5, None), now)).unwrap();
     let d = admit(&mut lab, "d");
     lab.run(20 * SECOND);
     let member = &lab.machines[MEMBER].node;
-    assert!(lab.connected(MEMBER, d) && member.select_guest("phone").unwrap().v4.is_some());
+    assert!(lab.connected(MEMBER, d) && member.naming().select_guest("phone").unwrap().v4.is_some());
     assert_eq!(member.directory.registry().of_owner(Kind::Attestation, lab.id(ADMIN)).count(), 2);
 }
 
@@ -130,7 +133,9 @@ fn a_promoted_member_works_as_an_admin_without_a_restart() {
 fn role_changes_need_the_root_key_and_name_its_holder() {
     let mut lab = Lab::with_two_admins();
     assert_eq!(lab.command(ADMIN, |node, now| node.promote("c", now)), Err(CommandError::NotRoot));
-    lab.command(FOUNDER, |node, now| node.handle_machine_report(MachineReport::new("", ""), now));
+    lab.command(FOUNDER, |node, now| {
+        node.presence_mut().handle_machine_report(MachineReport::new("", ""), now)
+    });
     lab.run(SECOND);
     for at in [ADMIN, MEMBER] {
         let refused = Err(CommandError::RootKeyElsewhere(name("a")));
@@ -145,7 +150,9 @@ fn role_changes_need_the_root_key_and_name_its_holder() {
 fn a_holder_of_the_root_key_is_not_demoted() {
     let mut lab = Lab::with_two_admins();
     let key = lab.command(FOUNDER, |node, now| node.recovery_keys(None, now)).unwrap();
-    lab.command(ADMIN, |node, now| node.handle_machine_report(MachineReport::new("", ""), now));
+    lab.command(ADMIN, |node, now| {
+        node.presence_mut().handle_machine_report(MachineReport::new("", ""), now)
+    });
     lab.command(ADMIN, |node, now| node.recover(&key, now)).unwrap();
     lab.run(SECOND);
     for holder in ["a", "b"] {
@@ -160,7 +167,7 @@ fn the_decisions_of_a_demoted_admin_stay_in_force() {
     let kept = admit(&mut lab, "kept");
     let gone = admit(&mut lab, "gone");
     lab.command(ADMIN, |node, now| node.revoke("gone", now)).unwrap();
-    lab.command(ADMIN, |node, now| node.revoke_guest("phone", now)).unwrap();
+    lab.command(ADMIN, |node, now| node.naming_mut().revoke_guest("phone", now)).unwrap();
     lab.machines[kept].is_up = false;
     lab.run(2 * SECOND);
     let change = demote(&mut lab);
@@ -334,8 +341,10 @@ fn a_member_whose_credential_no_longer_fits_is_not_listed_as_kept() {
     let mut lab = Lab::with_two_admins();
     let tags = |count, length: usize| (0..count).map(|n| name(&format!("t{n:0length$}"))).collect::<Vec<_>>();
     // A credential contains that of its signer, and the founder's is longer than that of `b`.
-    lab.command(FOUNDER, |node, now| node.tag("a", tags(1, 40), now)).unwrap();
-    let fits = |length| lab.command(ADMIN, |node, now| node.tag("c", tags(TAGS_MAX, length), now)).is_ok();
+    lab.command(FOUNDER, |node, now| node.access_mut().tag("a", tags(1, 40), now)).unwrap();
+    let fits = |length| {
+        lab.command(ADMIN, |node, now| node.access_mut().tag("c", tags(TAGS_MAX, length), now)).is_ok()
+    };
     assert!((1..63).rev().any(fits));
     lab.run(2 * SECOND);
     let change = demote(&mut lab);

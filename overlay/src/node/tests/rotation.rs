@@ -37,7 +37,7 @@ fn all_connected(lab: &Lab) -> bool {
 fn key_rotation_keeps_a_members_name_addresses_and_guests() {
     let mut lab = Lab::with(&["b", "c"]);
     let guest = GuestRequest { name: "phone".parse().unwrap(), key: GuestKey([5; 32]), address: None };
-    lab.command(1, |node, now| node.add_guest(guest, now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().add_guest(guest, now)).unwrap();
     lab.run(5 * SECOND);
     let id = lab.id(1);
     let name = lab.view(1).own.name;
@@ -50,7 +50,7 @@ fn key_rotation_keeps_a_members_name_addresses_and_guests() {
     rotate(&mut lab, 1, &invite);
     assert_ne!(lab.id(1), id);
     assert_eq!((lab.view(1).own.name, lab.mesh(1)), (name, mesh));
-    assert_eq!(lab.command(1, |node, _| node.hosted_guests()), guests);
+    assert_eq!(lab.command(1, |node, _| node.naming().hosted_guests()), guests);
     assert_eq!(lab.machines[1].identity().guest_key(), guest_key);
     assert!(all_connected(&lab));
     for at in 0..3 {

@@ -23,7 +23,7 @@ fn ip(text: &str) -> IpAddr {
 fn offer(lab: &mut Lab, at: usize, prefixes: &[&str]) {
     let of = |prefix: &&str| AdvertisedRoute { prefix: net(prefix), behind: None, is_masqueraded: false };
     let offers = prefixes.iter().map(of).collect();
-    lab.command(at, |node, now| node.handle_offers(offers, now));
+    lab.command(at, |node, now| node.naming_mut().handle_offers(offers, now));
 }
 
 fn approve(lab: &mut Lab, router: &str, prefix: &str) {
@@ -39,7 +39,7 @@ fn lans(prefixes: &[&str]) -> HostNetworks {
 
 /// How a machine routes packets to a prefix.
 fn state(lab: &Lab, at: usize, prefix: &str) -> Option<RouteState> {
-    let views = lab.machines[at].node.routes();
+    let views = lab.machines[at].node.naming().routes();
     views.into_iter().find(|view| view.prefix == net(prefix)).map(|view| view.state)
 }
 
@@ -117,7 +117,7 @@ fn a_subnet_fails_over_to_its_other_router_within_3_s() {
 fn report_firewall(lab: &mut Lab, at: usize, prefixes: &[&str]) {
     let fault = |prefix: &&str| ForwardingFault { prefix: net(prefix), cause: FaultCause::Firewall };
     let faults = prefixes.iter().map(fault).collect();
-    lab.command(at, |node, now| node.handle_forwarding_faults(faults, now));
+    lab.command(at, |node, now| node.naming_mut().handle_forwarding_faults(faults, now));
     lab.run(SECOND);
 }
 
@@ -171,7 +171,7 @@ fn a_router_that_restarts_without_a_fault_withdraws_its_old_one() {
     report_firewall(&mut lab, 1, &[]);
     assert_eq!(lab.view(2).held.records, records, "a router that never had a fault must publish nothing");
     report_firewall(&mut lab, 1, &[OFFICE]);
-    let has_problem = |lab: &Lab| lab.machines[2].node.routes()[0].routers[0].problem.is_some();
+    let has_problem = |lab: &Lab| lab.machines[2].node.naming().routes()[0].routers[0].problem.is_some();
     assert!(has_problem(&lab));
     lab.restart(1);
     offer(&mut lab, 1, &[OFFICE]);
@@ -228,7 +228,7 @@ fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
     let other_mesh = |prefix: &str| HostNetworks { attached: vec![net(prefix)], ..HostNetworks::default() };
     for local in [OFFICE, "192.168.0.0/16", "192.168.9.128/25", "192.168.9.77/32"] {
         let networks = if local == OFFICE { lans(&[local]) } else { other_mesh(local) };
-        lab.command(3, |node, _| node.handle_host_networks(networks, None));
+        lab.command(3, |node, _| node.naming_mut().handle_host_networks(networks, None));
         assert_eq!(refused(&lab, OFFICE), Some(RouteRefusal::Local(net(local))));
         assert!(lab.view(3).problems.iter().any(|problem| problem.contains(OFFICE)), "{local}");
         let host = &lab.machines[3].host_routes;
@@ -241,10 +241,12 @@ fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
         lab.run(SECOND / 10);
         assert_eq!(lab.received(3), Vec::<Vec<u8>>::new(), "packets from a rejected prefix must be dropped");
     }
-    lab.command(3, |node, _| node.handle_host_networks(lans(&[]), Some(vec![net("10.0.0.0/8")])));
+    lab.command(3, |node, _| {
+        node.naming_mut().handle_host_networks(lans(&[]), Some(vec![net("10.0.0.0/8")]))
+    });
     assert_eq!(refused(&lab, OFFICE), Some(RouteRefusal::NotAccepted));
     assert_eq!(lab.machines[3].host_routes.blocked, [], "a prefix that is not accepted must not be blocked");
-    lab.command(3, |node, _| node.handle_host_networks(lans(&["192.168.8.0/24"]), None));
+    lab.command(3, |node, _| node.naming_mut().handle_host_networks(lans(&["192.168.8.0/24"]), None));
     assert!(matches!(state(&lab, 3, OFFICE), Some(RouteState::Active(_))));
 }
 
@@ -260,7 +262,7 @@ fn the_longer_prefix_wins_between_a_subnet_and_a_local_network() {
     ] {
         let routed = vec![net("192.168.9.0/28")];
         let networks = HostNetworks { local: vec![net(lan), net(gateway)], routed, ..lans(&[lan]) };
-        lab.command(3, |node, _| node.handle_host_networks(networks, None));
+        lab.command(3, |node, _| node.naming_mut().handle_host_networks(networks, None));
         let host = &lab.machines[3].host_routes;
         assert_eq!((&host.taken[..], &host.nearby[..]), (&[net(OFFICE)][..], &[net(OFFICE)][..]));
         assert_eq!(host.local, direct.iter().copied().map(net).collect::<Vec<_>>(), "{lan} via {gateway}");
@@ -273,7 +275,7 @@ fn the_longer_prefix_wins_between_a_subnet_and_a_local_network() {
 fn a_subnet_does_not_take_the_part_of_a_wider_network_that_the_machine_is_in() {
     let mut lab = office();
     let bridge = HostNetworks { local_addresses: vec![ip("192.168.9.1")], ..lans(&["192.168.0.0/16"]) };
-    lab.command(3, |node, _| node.handle_host_networks(bridge, None));
+    lab.command(3, |node, _| node.naming_mut().handle_host_networks(bridge, None));
     assert_eq!(
         state(&lab, 3, OFFICE),
         Some(RouteState::Rejected(RouteRefusal::Local(net("192.168.0.0/16"))))
@@ -284,7 +286,7 @@ fn a_subnet_does_not_take_the_part_of_a_wider_network_that_the_machine_is_in() {
 #[test]
 fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
     let mut lab = office();
-    lab.command(3, |node, _| node.handle_host_networks(lans(&["192.168.9.128/25"]), None));
+    lab.command(3, |node, _| node.naming_mut().handle_host_networks(lans(&["192.168.9.128/25"]), None));
     let is_told = |lab: &Lab| lab.view(3).problems.iter().any(|it| it.contains("no router for it answers"));
     for router in [1, 2] {
         lab.machines[router].is_up = false;
@@ -295,7 +297,7 @@ fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
     }
     assert!(is_told(&lab), "{:?}", lab.view(3).problems);
     let accept = Some(vec![net("10.0.0.0/8")]);
-    lab.command(3, |node, _| node.handle_host_networks(lans(&["192.168.9.128/25"]), accept));
+    lab.command(3, |node, _| node.naming_mut().handle_host_networks(lans(&["192.168.9.128/25"]), accept));
     let host = &lab.machines[3].host_routes;
     assert!(!is_told(&lab) && host.taken.is_empty() && host.blocked.is_empty());
 }
@@ -303,7 +305,7 @@ fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
 #[test]
 fn a_prefix_is_routed_even_if_it_contains_advertised_addresses() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(2, |node, _| node.handle_host_networks(lans(&[]), Some(vec![net("0.0.0.0/0")])));
+    lab.command(2, |node, _| node.naming_mut().handle_host_networks(lans(&[]), Some(vec![net("0.0.0.0/0")])));
     // These prefixes contain the underlay addresses of all machines. Datagrams to those are marked, so they
     // bypass the mesh's routes.
     for prefix in ["192.0.2.0/24", "192.0.0.0/8"] {
@@ -325,7 +327,7 @@ fn an_approved_subnet_without_a_router_is_blocked_except_on_the_approved_node() 
     offer(&mut lab, 1, &[]);
     lab.run(SECOND);
     assert_eq!(lab.machines[2].host_routes.blocked, [net(OFFICE)]);
-    assert!(lab.machines[2].node.routes()[0].is_blocked);
+    assert!(lab.machines[2].node.naming().routes()[0].is_blocked);
     assert_eq!(lab.machines[1].host_routes.blocked, []);
     lab.command(0, |node, now| node.reject_route("b", net(OFFICE), now)).unwrap();
     lab.run(SECOND);
@@ -342,7 +344,7 @@ fn members_keep_their_addresses_when_a_local_network_overlaps_the_mesh() {
     {
         // Only a wide network needs no consent.
         let accept = (attached != "10.0.0.0/8").then(|| vec![range]);
-        lab.command(2, |node, _| node.handle_host_networks(lans(&[attached]), accept));
+        lab.command(2, |node, _| node.naming_mut().handle_host_networks(lans(&[attached]), accept));
         let host = &lab.machines[2].host_routes;
         assert_eq!(host.local, [net(part)], "{attached}");
         assert_eq!(host.mesh.contains(&range), net(part) != range, "{attached}");
@@ -351,7 +353,7 @@ fn members_keep_their_addresses_when_a_local_network_overlaps_the_mesh() {
         }
         assert!(lab.view(2).problems.iter().any(|problem| problem.contains(attached)), "{attached}");
     }
-    lab.command(2, |node, _| node.handle_host_networks(lans(&[]), None));
+    lab.command(2, |node, _| node.naming_mut().handle_host_networks(lans(&[]), None));
     assert_eq!((&lab.machines[2].host_routes.local[..], lab.view(2).problems.len()), (&[][..], 0));
 }
 
@@ -361,12 +363,14 @@ fn an_address_that_a_member_and_a_lan_claim_belongs_to_neither() {
     let [router, other] = [0, 1].map(|member| IpNet::from(lab.mesh(member)[0]));
     // Accepting all subnets does not imply consent to this.
     let accept = Some(vec![net("0.0.0.0/0")]);
-    lab.command(2, |node, _| node.handle_host_networks(lans(&["10.0.0.0/8", "10.7.0.1/32"]), accept));
+    lab.command(2, |node, _| {
+        node.naming_mut().handle_host_networks(lans(&["10.0.0.0/8", "10.7.0.1/32"]), accept)
+    });
     let host = &lab.machines[2].host_routes;
     assert!(host.blocked == [router] && !host.local.contains(&router) && !host.members.contains(&router));
     assert!(host.members.contains(&other));
     assert!(lab.view(2).problems[0].contains("`routes.accept = [\"0.0.0.0/0\", \"10.7.0.0/24\"]`"));
-    lab.command(2, |node, _| node.handle_host_networks(lans(&["10.7.0.0/24"]), None));
+    lab.command(2, |node, _| node.naming_mut().handle_host_networks(lans(&["10.7.0.0/24"]), None));
     assert_eq!(lab.machines[2].tables.own_addresses(), &lab.mesh(2)[1..]);
     let objection = |accept| Consent::new(lans(&["10.0.0.0/8"]), accept, &lab.view(2).own).objection();
     assert!(objection(None).is_some() && objection(Some(vec![net("10.7.0.0/24")])).is_none());
@@ -392,11 +396,11 @@ fn an_upgrade_keeps_the_mesh_address_in_a_local_network_that_overlaps() {
     let mut lab = Lab::with(&["b"]);
     let blocked = |lab: &mut Lab| {
         let networks = HostNetworks { local: vec![net("10.7.0.0/16")], ..lans(&["10.7.0.0/16"]) };
-        lab.command(1, |node, _| node.handle_host_networks(networks, None));
+        lab.command(1, |node, _| node.naming_mut().handle_host_networks(networks, None));
         lab.machines[1].host_routes.blocked.clone()
     };
     assert_ne!(blocked(&mut lab), []);
-    lab.command(1, |node, _| node.inherit_subnets(None));
+    lab.command(1, |node, _| node.naming_mut().inherit_subnets(None));
     assert_eq!(blocked(&mut lab), []);
 }
 
@@ -407,14 +411,14 @@ fn an_upgrade_keeps_the_public_subnets_that_were_approved_before_it() {
     let later = "198.51.100.0/24";
     offer(&mut lab, 1, &[earlier, later]);
     approve(&mut lab, "b", earlier);
-    let saved = lab.command(2, |node, _| node.inherit_subnets(None));
+    let saved = lab.command(2, |node, _| node.naming_mut().inherit_subnets(None));
     approve(&mut lab, "b", later);
     lab.command(2, |node, _| {
-        node.inherit_subnets(Some(saved));
-        node.handle_host_networks(lans(&[]), None);
+        node.naming_mut().inherit_subnets(Some(saved));
+        node.naming_mut().handle_host_networks(lans(&[]), None);
     });
     assert_eq!(lab.machines[2].host_routes.taken, [net(earlier)]);
-    lab.command(2, |node, _| node.handle_host_networks(lans(&[]), Some(vec![])));
+    lab.command(2, |node, _| node.naming_mut().handle_host_networks(lans(&[]), Some(vec![])));
     assert_eq!(lab.machines[2].host_routes.taken, []);
 }
 
@@ -425,8 +429,8 @@ fn an_address_in_another_mesh_is_not_advertised_even_if_others_report_it() {
     let [inside, outside] =
         ["11.7.0.1:9", "11.8.0.1:9"].map(|it| wire::Candidate::new(it.parse().unwrap()).unwrap());
     lab.command(1, |node, now| {
-        node.handle_host_networks(networks, None);
-        node.handle_port_mapping(vec![inside, outside], now);
+        node.naming_mut().handle_host_networks(networks, None);
+        node.peering_mut().handle_port_mapping(vec![inside, outside], now);
     });
     let advertised = &lab.machines[1].node.peering.reachability().advertised;
     assert!(advertised.contains(&outside) && !advertised.contains(&inside));
@@ -466,7 +470,7 @@ fn route_approvals_stop_at_the_credential_size_limit() {
         assert_eq!(refused, CommandError::TooManyRoutes(router.parse().unwrap()));
         assert!((2..=8).contains(&routed), "{router}: {routed}");
         lab.run(2 * SECOND);
-        let known = lab.machines[1].node.routes().into_iter();
+        let known = lab.machines[1].node.naming().routes().into_iter();
         let of_router = known.filter(|view| view.routers.iter().any(|r| r.name.as_str() == router));
         assert_eq!(of_router.count(), routed, "{router}");
     }

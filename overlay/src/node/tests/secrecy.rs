@@ -50,7 +50,7 @@ fn the_second_session_uses_ml_kem_without_packet_loss() {
 fn each_rekey_has_a_new_secret() {
     let mut lab = Lab::with(&["b"]);
     let key_exchanges = |lab: &Lab| {
-        let sent = [0, 1].map(|at| lab.machines[at].node.sent().clone());
+        let sent = [0, 1].map(|at| lab.machines[at].node.peering().sent().clone());
         let tallies = sent.iter().flat_map(|sent| sent.iter().collect::<Vec<_>>());
         tallies.filter(|(kind, _)| *kind == "key_exchange").map(|(_, tally)| tally.datagrams).sum::<u64>()
     };

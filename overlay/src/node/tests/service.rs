@@ -36,12 +36,12 @@ fn shared() -> PublishedService {
 }
 
 pub(super) fn publish(lab: &mut Lab, at: usize, published: PublishedService) -> Result<(), PublishError> {
-    lab.command(at, |node, now| node.publish(published, now))
+    lab.command(at, |node, now| node.naming_mut().publish(published, now))
 }
 
 /// The owner of `web` as a machine sees it, and the nodes with valid instances, in order.
 pub(super) fn seen(lab: &Lab, at: usize) -> Option<(NodeId, Vec<NodeId>)> {
-    let zone = lab.machines[at].node.zone();
+    let zone = lab.machines[at].node.naming().zone();
     let service = zone.services.get(&name("web"))?;
     Some((service.owner, service.instances.iter().map(|instance| instance.node).collect()))
 }
@@ -54,19 +54,19 @@ fn a_service_is_visible_everywhere_until_it_is_withdrawn() {
     let b = lab.id(1);
     for at in 0..3 {
         assert_eq!(seen(&lab, at), Some((b, vec![b])), "{at}");
-        let zone = lab.machines[at].node.zone();
+        let zone = lab.machines[at].node.naming().zone();
         let instance = &zone.services[&name("web")].instances[0];
         assert_eq!((instance.port, instance.is_healthy, instance.ttl_s), (80, true, 5));
         assert_eq!((instance.node_name.as_str(), &instance.labels), ("b", &web().labels));
         assert_eq!(zone.nodes.len(), 3);
     }
-    lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
     assert!((0..3).all(|at| seen(&lab, at).is_none()), "the name must be free again");
     publish(&mut lab, 2, web()).unwrap();
     lab.run(SECOND);
     assert_eq!(seen(&lab, 0), Some((lab.id(2), vec![lab.id(2)])));
-    let again = lab.command(1, |node, now| node.unpublish(&name("web"), None, now));
+    let again = lab.command(1, |node, now| node.naming_mut().unpublish(&name("web"), None, now));
     assert_eq!(again, Err(PublishError::NotPublished("web".to_owned())));
 }
 
@@ -80,11 +80,11 @@ fn an_unhealthy_instance_is_announced_at_once_and_sorted_last() {
     let a = lab.id(0);
     let b = lab.id(1);
     assert_eq!(seen(&lab, 0), Some((a, vec![a, b])), "the local instance must come first");
-    lab.command(0, |node, now| node.handle_health(&name("web"), None, false, now));
+    lab.command(0, |node, now| node.naming_mut().handle_health(&name("web"), None, false, now));
     lab.run(SECOND / 4);
     for at in 0..2 {
         assert_eq!(seen(&lab, at), Some((a, vec![b, a])), "{at}");
-        let zone = lab.machines[at].node.zone();
+        let zone = lab.machines[at].node.naming().zone();
         assert_eq!(zone.services[&name("web")].healthy().map(|i| i.node).collect::<Vec<_>>(), [b]);
     }
 }
@@ -97,14 +97,14 @@ fn a_taken_name_is_rejected_with_its_owner_named() {
     let taken = PublishError::Taken { name: name("web"), holder: name("b") };
     assert_eq!(publish(&mut lab, 2, web()), Err(taken.clone()));
     assert!(taken.to_string().contains("belongs to b"));
-    assert_eq!(lab.machines[2].node.published_services().count(), 0);
+    assert_eq!(lab.machines[2].node.naming().published_services().count(), 0);
     let c = lab.id(2);
     publish(&mut lab, 1, PublishedService { sharing: Sharing::Nodes(vec![c]), ..web() }).unwrap();
     lab.run(SECOND);
     assert_eq!(publish(&mut lab, 0, web()), Err(taken));
     assert_eq!(publish(&mut lab, 2, web()), Ok(()), "a node that the name is shared with may publish");
     lab.run(SECOND);
-    assert_eq!(lab.machines[2].node.name_status(&name("web")), NameStatus::Shared(lab.id(1)));
+    assert_eq!(lab.machines[2].node.naming().name_status(&name("web")), NameStatus::Shared(lab.id(1)));
     let (owner, instances) = seen(&lab, 0).unwrap();
     assert_eq!((owner, instances.len()), (lab.id(1), 2));
 }
@@ -126,10 +126,10 @@ fn an_invalid_service_is_rejected() {
     assert_eq!(ask(PublishedService { labels: long, ..web() }), PublishError::TooLong);
     for n in 0..registry::limits::OWNER_SERVICES_MAX {
         let service = PublishedService { name: name(&format!("s{n}")), ..web() };
-        lab.command(0, |node, now| node.publish(service, now)).unwrap();
+        lab.command(0, |node, now| node.naming_mut().publish(service, now)).unwrap();
     }
     assert_eq!(publish(&mut lab, 0, web()), Err(PublishError::TooMany));
-    lab.command(0, |node, now| node.unpublish(&name("s0"), None, now)).unwrap();
+    lab.command(0, |node, now| node.naming_mut().unpublish(&name("s0"), None, now)).unwrap();
     assert_eq!(
         publish(&mut lab, 0, web()),
         Err(PublishError::TooMany),
@@ -153,9 +153,9 @@ fn delegation_overrides_a_claim_until_the_delegate_withdraws() {
     let c_id = lab.id(c);
     assert!((0..3).all(|at| seen(&lab, at) == Some((c_id, vec![c_id]))));
     assert!(lab.machines[1].events.contains(&Event::NameLost(name("web"), c_id, name("c"))));
-    assert_eq!(lab.machines[1].node.name_status(&name("web")), NameStatus::Taken(c_id));
+    assert_eq!(lab.machines[1].node.naming().name_status(&name("web")), NameStatus::Taken(c_id));
     assert!(lab.view(1).problems.iter().any(|problem| problem.contains("web belongs to c")));
-    lab.command(c, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
+    lab.command(c, |node, now| node.naming_mut().unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
     assert!(
         (0..3).all(|at| seen(&lab, at) == Some((b, vec![b]))),
@@ -169,7 +169,11 @@ fn delegation_overrides_a_claim_until_the_delegate_withdraws() {
     lab.run(SECOND);
     publish(&mut lab, 1, service).unwrap();
     lab.run(SECOND);
-    assert_eq!(lab.machines[0].node.zone().services[&name("db")].owner, b, "the delegate must own the name");
+    assert_eq!(
+        lab.machines[0].node.naming().zone().services[&name("db")].owner,
+        b,
+        "the delegate must own the name"
+    );
 }
 
 #[test]
@@ -179,12 +183,12 @@ fn an_owner_keeps_its_name_while_others_publish_under_it() {
     lab.run(SECOND);
     publish(&mut lab, 2, shared()).unwrap();
     lab.run(SECOND);
-    lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
     let b = lab.id(1);
     let c = lab.id(2);
     assert_eq!(seen(&lab, 0), Some((b, vec![c])));
-    lab.command(2, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
+    lab.command(2, |node, now| node.naming_mut().unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
     assert_eq!(seen(&lab, 0), None);
 }
@@ -212,7 +216,7 @@ fn services_are_withdrawn_at_shutdown_and_restored_at_start() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 1, web()).unwrap();
     let configured = PublishedService { name: name("db"), ..web() };
-    lab.command(1, |node, now| node.publish_configured(configured, now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().publish_configured(configured, now)).unwrap();
     lab.run(SECOND);
     let b = lab.id(1);
     lab.command(1, |node, now| node.close(now));
@@ -222,7 +226,7 @@ fn services_are_withdrawn_at_shutdown_and_restored_at_start() {
     lab.restart(1);
     lab.run(3 * SECOND);
     assert_eq!(seen(&lab, 0), Some((b, vec![b])));
-    let zone = lab.machines[0].node.zone();
+    let zone = lab.machines[0].node.naming().zone();
     assert!(
         !zone.services.contains_key(&name("db")),
         "a service removed from the configuration must be gone: {zone:?}"
@@ -233,7 +237,7 @@ fn services_are_withdrawn_at_shutdown_and_restored_at_start() {
 fn an_instance_that_was_left_behind_by_a_crash_is_withdrawn() {
     let mut lab = Lab::with(&["b"]);
     let configured = PublishedService { ttl_s: 3600, ..web() };
-    lab.command(1, |node, now| node.publish_configured(configured, now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().publish_configured(configured, now)).unwrap();
     lab.run(SECOND);
     assert!(seen(&lab, 0).is_some());
     lab.restart(1);
@@ -247,7 +251,7 @@ fn an_undelivered_withdrawal_is_sent_again_after_a_crash() {
     publish(&mut lab, 1, PublishedService { ttl_s: 3600, ..web() }).unwrap();
     lab.run(SECOND);
     lab.machines[0].is_up = false;
-    lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().unpublish(&name("web"), None, now)).unwrap();
     // Wait until the withdrawal is on disk.
     lab.run(60 * SECOND);
     lab.restart(1);
@@ -268,12 +272,12 @@ fn a_starting_node_claims_nothing_before_it_has_synchronized() {
     // The founder is the older member: had it claimed the name, it would hold it.
     lab.machines[0].files.remove(&StateFile::Leases);
     lab.restart(0);
-    lab.command(0, |node, now| node.publish_configured(web(), now)).unwrap();
+    lab.command(0, |node, now| node.naming_mut().publish_configured(web(), now)).unwrap();
     lab.run(20 * SECOND);
     let b = lab.id(1);
     assert_eq!(seen(&lab, 0), Some((b, vec![b])));
-    assert_eq!(lab.machines[0].node.name_status(&name("web")), NameStatus::Taken(b));
-    lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
+    assert_eq!(lab.machines[0].node.naming().name_status(&name("web")), NameStatus::Taken(b));
+    lab.command(1, |node, now| node.naming_mut().unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
     assert_eq!(seen(&lab, 1), Some((lab.id(0), vec![lab.id(0)])), "the waiting node must get the name");
 }
@@ -301,7 +305,7 @@ fn a_revoked_owner_loses_its_names_at_once() {
     lab.run(SECOND);
     assert!([0, 2].into_iter().all(|at| seen(&lab, at).is_none()));
     let node = &lab.machines[0].node;
-    assert!(!node.zone().nodes.contains_key(&name("b")));
+    assert!(!node.naming().zone().nodes.contains_key(&name("b")));
     assert!(node.naming.services().is_empty(), "no service of the revoked node must remain");
     assert!(node.directory.registry().iter().all(|record| !record.body().kind.can_be_withdrawn()));
     assert_eq!(publish(&mut lab, 2, web()), Ok(()));
@@ -320,7 +324,7 @@ fn an_old_record_is_rejected_after_the_new_one_was_seen() {
     let inject = |lab: &mut Lab, age_s| {
         lab.command(0, |node, now| node.consume_record(&old, age_s, Some(b), now));
     };
-    lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
     for _ in 0..3 {
         inject(&mut lab, Some(0));
@@ -344,7 +348,7 @@ fn withdrawals_survive_a_restart() {
     let b = lab.id(1);
     let key = key_of_service(lab.id(1), &name("web"), None);
     let old = lab.machines[0].node.directory.registry().get(&key).unwrap().bytes().to_vec();
-    lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().unpublish(&name("web"), None, now)).unwrap();
     lab.run(60 * SECOND);
     lab.machines[1].is_up = false;
     lab.restart(0);

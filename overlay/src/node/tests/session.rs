@@ -235,7 +235,7 @@ fn changed_settings_apply_without_a_restart() {
     let mut lab = Lab::with(&["b"]);
     let is_hop = |lab: &Lab, seen_by: usize| {
         let own = lab.view(0).own.node;
-        let mesh = lab.machines[seen_by].node.mesh();
+        let mesh = lab.machines[seen_by].node.status().mesh();
         mesh.nodes.iter().find(|node| node.node == own).map(|node| node.is_hop)
     };
     assert_eq!((is_hop(&lab, 0), is_hop(&lab, 1)), (Some(true), Some(true)));

@@ -61,14 +61,14 @@ pub(super) fn crowded() -> Lab {
 
 fn publish_all(lab: &mut Lab, at: usize) {
     for n in 0..EACH {
-        lab.command(at, |node, now| node.publish(service(name(at, n), 80), now)).unwrap();
+        lab.command(at, |node, now| node.naming_mut().publish(service(name(at, n), 80), now)).unwrap();
         lab.run(SECOND / 20);
     }
 }
 
 /// The result of a machine's lookup of a name.
 fn find(lab: &mut Lab, at: usize, name: &Name) -> Option<Arc<Zone>> {
-    assert!(lab.command(at, |node, now| node.find(name, now)));
+    assert!(lab.command(at, |node, now| node.directory_mut().find(name, now)));
     for _ in 0..25 {
         if let Some(place) = lab.machines[at].found.iter().position(|(found, _)| found == name) {
             return lab.machines[at].found.swap_remove(place).1;
@@ -91,9 +91,9 @@ fn finds(lab: &mut Lab, at: usize, of: usize, n: usize) -> bool {
 fn nodes_stay_within_their_record_limit_and_find_every_name() {
     let mut lab = crowded();
     for at in 0..MACHINES {
-        let held = lab.machines[at].node.held();
+        let held = lab.machines[at].node.status().held();
         assert!(held.sharded <= MAX && held.shards >= 2 && held.is_complete, "{held:?}");
-        let zone = lab.machines[at].node.zone();
+        let zone = lab.machines[at].node.naming().zone();
         assert!(zone.services.len() < MACHINES * EACH && zone.knows(&name(at, 0)));
         assert!(
             (0..EACH).all(|n| zone.services.contains_key(&name(at, n))),
@@ -112,16 +112,16 @@ fn nodes_stay_within_their_record_limit_and_find_every_name() {
 #[test]
 fn lookup_results_are_cached_and_kept_current() {
     let mut lab = crowded();
-    let other = (1..MACHINES).find(|of| !lab.machines[0].node.zone().knows(&name(*of, 0))).unwrap();
+    let other = (1..MACHINES).find(|of| !lab.machines[0].node.naming().zone().knows(&name(*of, 0))).unwrap();
     assert!(finds(&mut lab, 0, other, 0));
-    let shows = |lab: &Lab| lab.machines[0].node.zone().services.contains_key(&name(other, 0));
+    let shows = |lab: &Lab| lab.machines[0].node.naming().zone().services.contains_key(&name(other, 0));
     lab.run(SECOND);
     assert!(shows(&lab));
-    lab.command(other, |node, now| node.unpublish(&name(other, 0), None, now)).unwrap();
+    lab.command(other, |node, now| node.naming_mut().unpublish(&name(other, 0), None, now)).unwrap();
     lab.run(SECOND);
     assert!(!shows(&lab), "the withdrawal must update the cache");
     assert!(find(&mut lab, 0, &name(other, 0)).unwrap().services.is_empty());
-    lab.command(other, |node, now| node.publish(service(name(other, 0), 81), now)).unwrap();
+    lab.command(other, |node, now| node.naming_mut().publish(service(name(other, 0), 81), now)).unwrap();
     lab.run(SECOND);
     assert!(shows(&lab), "the new publication must update the cache");
     lab.run(40 * SECOND);
@@ -133,21 +133,21 @@ fn lookup_results_are_cached_and_kept_current() {
 fn a_name_in_another_shard_is_not_claimed_twice() {
     let mut lab = crowded();
     let taken = name(5, 0);
-    let other = (0..MACHINES).find(|at| !lab.machines[*at].node.zone().knows(&taken)).unwrap();
+    let other = (0..MACHINES).find(|at| !lab.machines[*at].node.naming().zone().knows(&taken)).unwrap();
     // It does not know the owner, so the command succeeds; but it looks the name up before claiming it.
-    lab.command(other, |node, now| node.publish(service(taken.clone(), 9), now)).unwrap();
+    lab.command(other, |node, now| node.naming_mut().publish(service(taken.clone(), 9), now)).unwrap();
     lab.run(5 * SECOND);
-    assert_eq!(lab.machines[other].node.name_status(&taken), NameStatus::Taken(lab.id(5)));
+    assert_eq!(lab.machines[other].node.naming().name_status(&taken), NameStatus::Taken(lab.id(5)));
     let claims = |lab: &Lab, at: usize| {
         let registry = lab.machines[at].node.directory.registry();
         registry.of_kind(Kind::Claim).filter(|record| record.body().name == taken.as_str()).count()
     };
     assert!((0..MACHINES).all(|at| claims(&lab, at) <= 1));
     let free: Name = "free".parse().unwrap();
-    let third = (0..MACHINES).find(|at| !lab.machines[*at].node.zone().knows(&free)).unwrap();
-    lab.command(third, |node, now| node.publish(service(free.clone(), 9), now)).unwrap();
+    let third = (0..MACHINES).find(|at| !lab.machines[*at].node.naming().zone().knows(&free)).unwrap();
+    lab.command(third, |node, now| node.naming_mut().publish(service(free.clone(), 9), now)).unwrap();
     lab.run(3 * SECOND);
-    assert_eq!(lab.machines[third].node.name_status(&free), NameStatus::Held);
+    assert_eq!(lab.machines[third].node.naming().name_status(&free), NameStatus::Held);
     for at in 0..MACHINES {
         assert!(find(&mut lab, at, &free).unwrap().services.contains_key(&free), "{at}");
     }
@@ -159,7 +159,7 @@ fn a_restarted_node_adopts_and_fetches_the_shard_of_its_replicas() {
     for at in [1, 4, 7] {
         lab.restart(at);
         lab.run(20 * SECOND);
-        let held = lab.machines[at].node.held();
+        let held = lab.machines[at].node.status().held();
         assert!(held.sharded <= MAX && held.shards >= 2, "{held:?}");
         for of in 0..MACHINES {
             assert!((0..EACH).all(|n| finds(&mut lab, at, of, n)), "{at} {of}");
@@ -190,7 +190,7 @@ fn anti_entropy_stops_once_records_agree() {
     lab.run(60 * SECOND);
     let tally = |lab: &Lab| -> u64 {
         let kinds = ["have", "digests", "want", "record"];
-        let sent = lab.machines.iter().flat_map(|machine| machine.node.sent().iter());
+        let sent = lab.machines.iter().flat_map(|machine| machine.node.peering().sent().iter());
         sent.filter(|(kind, _)| kinds.contains(kind)).map(|(_, tally)| tally.datagrams).sum()
     };
     let before = tally(&lab);
@@ -203,14 +203,14 @@ fn shards_merge_when_records_shrink_without_reviving_old_ones() {
     let mut lab = crowded();
     for at in 0..MACHINES {
         for n in 1..EACH {
-            lab.command(at, |node, now| node.unpublish(&name(at, n), None, now)).unwrap();
+            lab.command(at, |node, now| node.naming_mut().unpublish(&name(at, n), None, now)).unwrap();
         }
     }
     // Tombstones live an hour, and are remembered for another.
     lab.run(3 * 3600 * SECOND);
     for at in 0..MACHINES {
-        let held = lab.machines[at].node.held();
-        let zone = lab.machines[at].node.zone();
+        let held = lab.machines[at].node.status().held();
+        let zone = lab.machines[at].node.naming().zone();
         assert_eq!(
             (held.shards, held.is_complete, zone.services.len()),
             (1, true, MACHINES),
@@ -230,7 +230,7 @@ fn excessive_queries_are_not_answered() {
         lab.command(at, |node, now| node.send(&other, &wire::control::Message::Find { nonce, name }, now));
     }
     let answers = |lab: &Lab| {
-        let sent = lab.machines[2].node.sent().iter().find(|(kind, _)| *kind == "found");
+        let sent = lab.machines[2].node.peering().sent().iter().find(|(kind, _)| *kind == "found");
         sent.map_or(0, |(_, tally)| tally.datagrams)
     };
     let before = answers(&lab);

@@ -14,7 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn open(lab: &mut Lab, at: usize, number: u32) {
     let remote = StreamAddress::Ip(([198, 51, 100, 7], 40_000).into());
-    lab.command(at, |node, now| node.handle_stream_opened(number, &remote, false, now));
+    lab.command(at, |node, now| node.peering_mut().handle_stream_opened(number, &remote, false, now));
 }
 
 #[test]
@@ -41,12 +41,14 @@ fn an_unauthenticated_stream_is_closed_and_a_peers_stream_lasts_as_long_as_the_p
 #[test]
 fn a_dialled_stream_on_which_no_member_answers_is_closed() {
     let mut lab = Lab::with(&["b"]);
-    lab.command(0, |node, now| node.handle_endpoints(vec![Endpoint::Url(url("a.example"))], now));
+    lab.command(0, |node, now| {
+        node.peering_mut().handle_endpoints(vec![Endpoint::Url(url("a.example"))], now)
+    });
     lab.run(60 * SECOND);
     lab.machines[0].is_up = false;
     lab.restart(1);
     let remote = StreamAddress::Url(url("a.example"));
-    lab.command(1, |node, now| node.handle_stream_opened(7, &remote, true, now));
+    lab.command(1, |node, now| node.peering_mut().handle_stream_opened(7, &remote, true, now));
     lab.run(STREAM_PROOF_TIME + SECOND);
     assert_eq!(lab.machines[1].closed_streams, [7]);
 }
@@ -54,7 +56,9 @@ fn a_dialled_stream_on_which_no_member_answers_is_closed() {
 #[test]
 fn an_initiation_is_sent_only_on_a_new_stream_but_never_twice_in_a_row() {
     let mut lab = Lab::with(&["b"]);
-    lab.command(0, |node, now| node.handle_endpoints(vec![Endpoint::Url(url("a.example"))], now));
+    lab.command(0, |node, now| {
+        node.peering_mut().handle_endpoints(vec![Endpoint::Url(url("a.example"))], now)
+    });
     lab.run(60 * SECOND);
     lab.machines[0].is_up = false;
     lab.restart(1);
@@ -67,7 +71,7 @@ fn an_initiation_is_sent_only_on_a_new_stream_but_never_twice_in_a_row() {
     };
     let remote = StreamAddress::Url(url("a.example"));
     for _ in 0..30 {
-        lab.command(1, |node, now| node.handle_stream_opened(7, &remote, true, now));
+        lab.command(1, |node, now| node.peering_mut().handle_stream_opened(7, &remote, true, now));
         lab.run(SECOND / 10);
     }
     assert_eq!(targets(&lab)[..3], [Remote::Stream(7), Remote::Stream(7), lab.machines[0].remote]);
@@ -105,7 +109,9 @@ fn dialled_urls(lab: &mut Lab, at: usize) -> Vec<StreamUrl> {
 #[test]
 fn the_url_of_a_missing_member_is_dialled_less_and_less_often_while_another_peer_is_connected() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(0, |node, now| node.handle_endpoints(vec![Endpoint::Url(url("a.example"))], now));
+    lab.command(0, |node, now| {
+        node.peering_mut().handle_endpoints(vec![Endpoint::Url(url("a.example"))], now)
+    });
     lab.run(60 * SECOND);
     lab.machines[1].streams = DialStreams::WhenAlone;
     lab.restart(1);
@@ -123,7 +129,7 @@ fn the_url_of_a_missing_member_is_dialled_less_and_less_often_while_another_peer
     assert_eq!(dialled_urls(&mut lab, 1).len(), 5);
 
     let remote = StreamAddress::Url(url("a.example"));
-    lab.command(1, |node, now| node.handle_stream_opened(7, &remote, true, now));
+    lab.command(1, |node, now| node.peering_mut().handle_stream_opened(7, &remote, true, now));
     let is_offered = |to| lab.machines[1].node.transport.peers[&lab.id(to)].paths.uses(Remote::Stream(7));
     assert!(is_offered(0) && !is_offered(2));
 }
@@ -136,7 +142,7 @@ fn the_urls_of_the_invite_are_dialled_in_turn_while_no_record_has_one() {
     lab.machines[1].streams = DialStreams::WhenAlone;
     lab.restart(1);
     let urls = vec![url("one.example"), url("two.example")];
-    lab.command(1, |node, _| node.handle_invite_urls(urls.clone()));
+    lab.command(1, |node, _| node.peering_mut().handle_invite_urls(urls.clone()));
     lab.run(2 * STREAM_RETRY);
     assert_eq!(dialled_urls(&mut lab, 1), urls);
 }
@@ -146,11 +152,11 @@ fn netcheck_lists_the_members_with_tls_on_port_443() {
     let mut lab = Lab::with(&["b", "c"]);
     let mut members_after = |at, url: Option<StreamUrl>, port| {
         lab.command(at, |node, now| {
-            node.handle_endpoints(url.into_iter().map(Endpoint::Url).collect(), now);
-            node.handle_stream_port(Some(port), now);
+            node.peering_mut().handle_endpoints(url.into_iter().map(Endpoint::Url).collect(), now);
+            node.peering_mut().handle_stream_port(Some(port), now);
         });
         lab.run(60 * SECOND);
-        lab.command(0, |node, now| node.netcheck(now)).web_members.len()
+        lab.command(0, |node, now| node.status().netcheck(now)).web_members.len()
     };
     assert_eq!(members_after(1, Some(url("b.example:8443")), 8443), 0);
     assert_eq!(members_after(1, Some(url("b.example")), 8443), 1);

@@ -10,7 +10,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 impl Lab {
     fn who_is(&self, at: usize, address: IpAddr) -> Option<WhoIs> {
-        self.machines[at].node.who_is(address)
+        self.machines[at].node.naming().who_is(address)
     }
 }
 
@@ -21,7 +21,7 @@ fn every_machine_resolves_an_address_to_its_owner() {
     assert!(delegated.is_ok());
     // The guest's address becomes a prefix of its host, but does not identify the host.
     let guest = request("phone", 5, Some("10.7.0.77"));
-    lab.command(1, |node, now| node.add_guest(guest, now)).unwrap();
+    lab.command(1, |node, now| node.naming_mut().add_guest(guest, now)).unwrap();
     lab.run(3 * SECOND);
     for at in 0..3 {
         for (machine, name) in ["a", "b", "c"].into_iter().enumerate() {
@@ -32,7 +32,7 @@ fn every_machine_resolves_an_address_to_its_owner() {
                 assert_eq!(claims.services.len(), usize::from(name == "b"));
             }
         }
-        let phone = lab.machines[at].node.guests().remove(0);
+        let phone = lab.machines[at].node.naming().guests().remove(0);
         assert_eq!(phone.addresses().len(), 2);
         for address in &phone.addresses() {
             assert_eq!(lab.who_is(at, *address), Some(WhoIs::Guest(phone.clone(), vec![])), "{address}");

@@ -212,6 +212,6 @@ impl Scenario {
         let from = self.any_machine();
         let to = self.any_machine();
         let selector = self.world.machines()[to].id().to_string();
-        self.world.command(from, |node, now| node.ping(&selector, Duration::from_secs(2), now));
+        self.world.command(from, |node, now| node.peering_mut().ping(&selector, Duration::from_secs(2), now));
     }
 }

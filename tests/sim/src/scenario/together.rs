@@ -39,7 +39,7 @@ pub(super) fn required(world: &World) -> Vec<usize> {
 /// Whether `condition` is true for all peers that a machine knows. If it has only met a node that was revoked
 /// afterwards, it is isolated until nodes can find each other in another way.
 fn knows_only(world: &World, machine: &Machine, condition: impl Fn(&NodeId) -> bool) -> bool {
-    let view = machine.node().map(|node| node.view(world.now()));
+    let view = machine.node().map(|node| node.status().view(world.now()));
     view.is_some_and(|view| !view.peers.is_empty() && view.peers.iter().all(|peer| condition(&peer.node)))
 }
 

@@ -142,7 +142,7 @@ impl World {
     fn picture(&self, machine: usize) -> Option<(String, u64)> {
         let MachineState::Up(up) = &self.machines[machine].state else { return None };
         let wake = self.machines[machine].wake.map(|at| at - self.start);
-        let seen = format!("{:?} {:p} {wake:?}", up.node.view(self.now()), up.tables);
+        let seen = format!("{:?} {:p} {wake:?}", up.node.status().view(self.now()), up.tables);
         Some((seen, up.drops.counted().map(|(_, count)| count).sum()))
     }
 }

@@ -98,7 +98,7 @@ impl World {
             }
             Outbound::Stage(position) => {
                 up.staged += 1;
-                up.node.handle_packet(position, packet, now);
+                up.node.peering_mut().handle_packet(position, packet, now);
             }
             Outbound::Broadcast => self.refuse(machine, &packet, "for a group"),
             Outbound::Deliver(_) => self.refuse(machine, &packet, "for another port"),
@@ -139,7 +139,7 @@ impl World {
         match up.node.poll_output(now) {
             Output::Transmit { remote, bytes, ttl } => self.transmit(machine, remote, ttl, bytes),
             Output::TransmitWhole { bytes, node, token, .. } if bytes.len() > DATAGRAM_MAX => {
-                up.node.handle_refused(node, token, now);
+                up.node.peering_mut().handle_refused(node, token, now);
             }
             Output::TransmitWhole { remote, bytes, .. } => self.transmit(machine, remote, None, bytes),
             Output::InterfaceMtu(_) | Output::Guests(_) | Output::AppRecords(_) => {}

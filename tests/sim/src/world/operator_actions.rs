@@ -106,8 +106,9 @@ impl World {
         started.believed.clone_from(&started.addresses);
         let candidates = started.candidates();
         let mut node = Node::new(started.params(seed, unix_s), now);
-        node.handle_candidates(candidates, now);
-        node.handle_shaping(overlay::ShapingParams { is_enabled: self.shapes, uplinks: vec![] });
+        node.peering_mut().handle_candidates(candidates, now);
+        node.peering_mut()
+            .handle_shaping(overlay::ShapingParams { is_enabled: self.shapes, uplinks: vec![] });
         let tables = node.snapshot();
         let drops = node.drops();
         let shaper = overlay::fastpath::Shaper::several(1, &drops, now).next().expect("there is one");
@@ -123,7 +124,7 @@ impl World {
         let unix_s = self.unix_s(machine);
         let now = self.now();
         if let Some(up) = self.machines[machine].up() {
-            up.node.handle_wall_clock(unix_s, now);
+            up.node.clock_mut().handle_wall_clock(unix_s, now);
             self.drive(machine);
         }
     }
@@ -160,7 +161,7 @@ impl World {
             roamed.believed.clone_from(&roamed.addresses);
             let candidates = roamed.candidates();
             if let Some(up) = roamed.up() {
-                up.node.handle_candidates(candidates, now);
+                up.node.peering_mut().handle_candidates(candidates, now);
             }
             self.drive(machine);
         }
@@ -218,7 +219,7 @@ impl World {
     /// The status of a machine's Node; `None` if it does not run.
     #[must_use]
     pub fn view(&self, machine: usize) -> Option<View> {
-        self.machines[machine].node().map(|node| node.view(self.now()))
+        self.machines[machine].node().map(|node| node.status().view(self.now()))
     }
 
     /// A machine's mesh address.

@@ -18,7 +18,7 @@ impl World {
         published: PublishedService,
     ) -> Option<Result<(), PublishError>> {
         let now = self.now();
-        let result = self.machines[machine].up()?.node.publish(published, now);
+        let result = self.machines[machine].up()?.node.naming_mut().publish(published, now);
         self.trace.note(self.at, machine, &format!("publishes: {result:?}"), &[]);
         self.drive(machine);
         Some(result)
@@ -32,7 +32,7 @@ impl World {
         version: Option<&Version>,
     ) -> Option<Result<(), PublishError>> {
         let now = self.now();
-        let result = self.machines[machine].up()?.node.unpublish(name, version, now);
+        let result = self.machines[machine].up()?.node.naming_mut().unpublish(name, version, now);
         self.trace.note(self.at, machine, &format!("withdraws: {result:?}"), &[]);
         self.drive(machine);
         Some(result)
@@ -73,7 +73,7 @@ impl World {
     pub fn report_health(&mut self, machine: usize, name: &Name, is_healthy: bool) {
         let now = self.now();
         if let Some(up) = self.machines[machine].up() {
-            up.node.handle_health(name, None, is_healthy, now);
+            up.node.naming_mut().handle_health(name, None, is_healthy, now);
             self.drive(machine);
         }
     }
@@ -81,7 +81,7 @@ impl World {
     /// The zone of a machine; `None` if it does not run.
     #[must_use]
     pub fn zone(&self, machine: usize) -> Option<Arc<Zone>> {
-        self.machines[machine].node().map(overlay::Node::zone)
+        self.machines[machine].node().map(|node| node.naming().zone())
     }
 
     /// Looks up a name on a machine. Returns whether it queries other nodes. The result appears in
@@ -90,7 +90,7 @@ impl World {
         let now = self.now();
         self.machines[machine].found.remove(name);
         let Some(up) = self.machines[machine].up() else { return false };
-        let is_asked = up.node.find(name, now);
+        let is_asked = up.node.directory_mut().find(name, now);
         self.drive(machine);
         is_asked
     }
@@ -98,12 +98,12 @@ impl World {
     /// The records that a machine holds; `None` if it does not run.
     #[must_use]
     pub fn held(&self, machine: usize) -> Option<HeldView> {
-        self.machines[machine].node().map(overlay::Node::held)
+        self.machines[machine].node().map(|node| node.status().held())
     }
 
     /// The status of a name that a machine publishes; `None` if the machine does not run.
     #[must_use]
     pub fn name_status(&self, machine: usize, name: &Name) -> Option<NameStatus> {
-        self.machines[machine].node().map(|node| node.name_status(name))
+        self.machines[machine].node().map(|node| node.naming().name_status(name))
     }
 }

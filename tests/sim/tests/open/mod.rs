@@ -73,11 +73,11 @@ fn set(world: &mut World, is_open: Option<bool>, limit: Option<u32>) {
 
 /// Allows the simulator's packets, which have no ports.
 fn allow_packets(world: &mut World) {
-    let policy = node(world, FOUNDER).policy().clone();
+    let policy = node(world, FOUNDER).access().policy().clone();
     let mut files = (*policy.files.unwrap()).clone();
     *files.get_mut("access.toml").unwrap() += "[[allow]]\nfrom = 'everyone'\nto = 'everyone proto/253'\n";
     world
-        .command(FOUNDER, |node, now| node.set_policy(&files, policy.history.heads(), now))
+        .command(FOUNDER, |node, now| node.access_mut().set_policy(&files, policy.history.heads(), now))
         .unwrap()
         .unwrap();
     world.run_for(SECOND).unwrap();
@@ -87,7 +87,7 @@ fn allow_packets(world: &mut World) {
 fn reaches(world: &mut World, from: usize, to: usize) -> bool {
     let exposure = Exposure { has_published: true, ports: "proto/253".parse().unwrap() };
     let expose = |node: &mut Node, _| {
-        node.handle_exposure(Some(exposure));
+        node.access_mut().handle_exposure(Some(exposure));
         Ok(())
     };
     world.command(to, expose).unwrap().unwrap();

@@ -41,7 +41,7 @@ fn sessions_per_node_are_bounded_and_every_packet_arrives() {
     let mut world = idle();
     for machine in 0..MACHINES {
         let connected = states(&world, machine, PeerState::Connected);
-        let is_anchor = world.machines()[machine].node().unwrap().netcheck(world.now()).is_anchor;
+        let is_anchor = world.machines()[machine].node().unwrap().status().netcheck(world.now()).is_anchor;
         assert_eq!(is_anchor, machine < OPEN);
         let most = if is_anchor { SESSIONS_OF_ANCHOR_MAX } else { SESSIONS_MAX };
         assert!((1..=most).contains(&connected), "{machine} is connected to {connected}");

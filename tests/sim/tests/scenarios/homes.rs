@@ -107,7 +107,7 @@ fn machines_measure_mapping_lifetimes_with_a_reachable_neighbour() {
         let (mut world, homes) = settle_in(World::new(seed), &homes);
         world.run_for(300 * SECOND).unwrap();
         for machine in homes[1].machines.iter().chain(&homes[2].machines) {
-            let netcheck = world.machines()[*machine].node().unwrap().netcheck(world.now());
+            let netcheck = world.machines()[*machine].node().unwrap().status().netcheck(world.now());
             assert!(netcheck.keepalive > Some(25 * SECOND), "{seed}, {machine}: {:?}", netcheck.keepalive);
         }
     }

@@ -124,7 +124,7 @@ fn a_live_session_ends_even_if_the_peer_is_unaware_of_its_revocation() {
     world.network.heal();
     assert!(!world.view(2).unwrap().is_revoked && state(&world, 2, 1) == Some(PeerState::Connected));
     let other = world.machines()[1].id().to_string();
-    world.command(2, |node, now| node.ping(&other, SECOND, now)).unwrap().unwrap();
+    world.command(2, |node, now| node.peering_mut().ping(&other, SECOND, now)).unwrap().unwrap();
     let packets = [Family::V4, Family::V6].map(|family| world.send(2, 1, family).unwrap());
     world.run_for(2 * SECOND).unwrap();
     assert_eq!(world.machines()[2].pings, (0, 1));

@@ -61,7 +61,7 @@ fn traffic_continues_when_a_machine_wakes() {
         send_in_vain(world, from, to, 10 * SECOND);
         world.network.heal();
         let resume = |node: &mut overlay::Node, now| {
-            node.handle_resume(now);
+            node.peering_mut().handle_resume(now);
             Ok(())
         };
         world.command(machine, resume).unwrap().unwrap();

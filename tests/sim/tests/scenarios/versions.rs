@@ -34,7 +34,7 @@ fn early(seed: u64) -> World {
     for machine in 0..MACHINES {
         let name = format!("phone-{machine}").parse().unwrap();
         let guest = GuestRequest { name, key: GuestKey([machine as u8 + 1; 32]), address: None };
-        world.command(machine, |node, now| node.add_guest(guest, now)).unwrap().unwrap();
+        world.command(machine, |node, now| node.naming_mut().add_guest(guest, now)).unwrap().unwrap();
         offer(&mut world, machine);
     }
     world
@@ -45,7 +45,7 @@ fn offer(world: &mut World, machine: usize) {
     let prefix = format!("192.168.{machine}.0/24").parse().unwrap();
     let offers = vec![AdvertisedRoute { prefix, behind: None, is_masqueraded: true }];
     let told = world.command(machine, |node, now| {
-        node.handle_offers(offers, now);
+        node.naming_mut().handle_offers(offers, now);
         Ok(())
     });
     told.unwrap().unwrap();
@@ -68,9 +68,12 @@ fn install(world: &mut World, machine: usize, highest: Revision, random: &mut Ra
 /// The hosts of guests and the subnet routers that a machine knows.
 fn known(world: &World, machine: usize) -> [BTreeSet<NodeId>; 2] {
     let node = world.machines()[machine].node().unwrap();
-    let routes = node.routes();
+    let routes = node.naming().routes();
     let routers = routes.iter().flat_map(|route| &route.routers).filter(|router| router.offer.is_some());
-    [node.guests().iter().map(|guest| guest.host).collect(), routers.map(|router| router.node).collect()]
+    [
+        node.naming().guests().iter().map(|guest| guest.host).collect(),
+        routers.map(|router| router.node).collect(),
+    ]
 }
 
 /// Whether a machine knows the right guests and routes: with the current revision, those of all machines that ever ran
@@ -85,7 +88,7 @@ fn knows_its_share(world: &World, machine: usize, ever: &BTreeSet<NodeId>) -> bo
 fn compared(world: &World) -> u64 {
     let kinds = ["have", "want", "digests", "record", "gossip"];
     let nodes = world.machines().iter().filter_map(|machine| machine.node());
-    let sent = nodes.flat_map(|node| node.sent().iter());
+    let sent = nodes.flat_map(|node| node.peering().sent().iter());
     sent.filter(|(kind, _)| kinds.contains(kind)).map(|(_, tally)| tally.datagrams).sum()
 }
 

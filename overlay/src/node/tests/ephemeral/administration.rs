@@ -19,7 +19,7 @@ fn it_cannot_become_an_admin() {
 #[test]
 fn a_new_name_and_new_tags_last_as_long_as_the_machine() {
     let mut lab = lab_with_runner();
-    lab.command(0, |node, now| node.tag("ci", vec![name("build")], now)).unwrap();
+    lab.command(0, |node, now| node.access_mut().tag("ci", vec![name("build")], now)).unwrap();
     lab.command(0, |node, now| node.rename(Some("ci"), name("runner"), now)).unwrap();
     lab.run(2 * LEASE);
     lab.restart(1);
@@ -35,7 +35,7 @@ fn a_new_name_and_new_tags_last_as_long_as_the_machine() {
 #[test]
 fn the_log_shows_only_the_commands_of_admins_about_it() {
     let mut lab = lab_with_runner();
-    lab.command(0, |node, now| node.tag("ci", vec![name("build")], now)).unwrap();
+    lab.command(0, |node, now| node.access_mut().tag("ci", vec![name("build")], now)).unwrap();
     lab.run(5 * SECOND);
     let read = |lab: &Lab| {
         let mut log = lab.machines[1].node.log_sources().unwrap().read();
@@ -55,7 +55,7 @@ fn it_cannot_return_with_a_tag_that_was_removed() {
     let mut lab = Lab::with(&["b"]);
     let runner = join(&mut lab, &InviteRequest { tags: vec![name("deploy")], ..ephemeral() }, "ci");
     lab.machines[runner].is_up = false;
-    lab.command(0, |node, now| node.tag("ci", vec![], now)).unwrap();
+    lab.command(0, |node, now| node.access_mut().tag("ci", vec![], now)).unwrap();
     lab.command(0, |node, now| node.rename(Some("ci"), name("runner"), now)).unwrap();
     lab.run(2 * LEASE);
     lab.machines[0].is_up = false;
@@ -75,7 +75,7 @@ fn the_removal_of_a_tag_outlasts_the_admin_that_removed_it() {
         let mut lab = Lab::with_two_admins();
         let runner = join(&mut lab, &InviteRequest { tags: vec![name("deploy")], ..ephemeral() }, "ci");
         lab.machines[runner].is_up = false;
-        lab.command(1, |node, now| node.tag("ci", vec![], now)).unwrap();
+        lab.command(1, |node, now| node.access_mut().tag("ci", vec![], now)).unwrap();
         lab.run(pause);
         lab.command(0, |node, now| node.demote("b", now)).unwrap();
         lab.run(2 * LEASE);

@@ -101,7 +101,7 @@ fn it_does_not_take_addresses_from_guests() {
     let add_guest = |lab: &mut Lab, at: usize| {
         let guest =
             GuestRequest { name: name(&format!("phone-{at}")), key: GuestKey([at as u8; 32]), address: None };
-        lab.command(at, |node, now| node.add_guest(guest, now)).unwrap();
+        lab.command(at, |node, now| node.naming_mut().add_guest(guest, now)).unwrap();
         lab.run(10 * SECOND);
         lab.view(at).own.guest_blocks().next().unwrap()
     };

@@ -15,7 +15,7 @@ fn older_nodes_neither_hear_of_it_nor_are_dialled() {
         lab.restart(0);
         lab.restart(1);
         lab.run(5 * SECOND);
-        assert_eq!(lab.machines[0].node.machines_before(Revision::SIXTH), [name("b")]);
+        assert_eq!(lab.machines[0].node.peering().machines_before(Revision::SIXTH), [name("b")]);
         let runner = join(&mut lab, &ephemeral(), "ci");
         publish(&mut lab, runner, web()).unwrap();
         lab.run(MINUTE);

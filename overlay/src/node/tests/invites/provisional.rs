@@ -16,12 +16,12 @@ pub(super) fn wake(lab: &mut Lab) {
 
 pub(super) fn set_rules(lab: &mut Lab, rules: &str) {
     let files = PolicyFiles::from([(policy::files::RULES.to_owned(), rules.to_owned())]);
-    lab.command(0, |node, now| node.set_policy(&files, vec![], now)).unwrap();
+    lab.command(0, |node, now| node.access_mut().set_policy(&files, vec![], now)).unwrap();
     lab.run(SECOND);
 }
 
 fn may_host(lab: &Lab, at: usize, other: usize) -> bool {
-    let table = lab.machines[at].node.policy_table();
+    let table = lab.machines[at].node.access().policy_table();
     let machine = table.inventory().position_of(lab.id(other)).unwrap();
     table.grants(machine).iter().any(policy::Grant::is_for_workloads)
 }

@@ -16,14 +16,14 @@ pub(crate) fn entered() -> DhtState {
 
 /// Passes a DHT event to a machine.
 pub(crate) fn tell(lab: &mut Lab, at: usize, event: DhtEvent) {
-    lab.command(at, |node, now| node.handle_dht(event, now));
+    lab.command(at, |node, now| node.peering_mut().handle_dht(event, now));
 }
 
 /// Connects all machines to the DHT, with no other carrier.
 pub(crate) fn enter_dht(lab: &mut Lab) {
     for at in 0..lab.machines.len() {
         let carriers = Carriers { lan: false, dht: true };
-        lab.command(at, |node, now| node.handle_carriers(carriers, now));
+        lab.command(at, |node, now| node.peering_mut().handle_carriers(carriers, now));
         tell(lab, at, DhtEvent::State(entered()));
     }
 }

@@ -34,8 +34,10 @@ impl Lab {
                     self.fly(Flight { from, to, bytes, ttl: None });
                 }
             }
-            Outbound::Stage(position) => machine.node.handle_packet(*position, packet.to_vec(), now),
-            Outbound::Broadcast => machine.node.handle_broadcast(packet.to_vec(), now),
+            Outbound::Stage(position) => {
+                machine.node.peering_mut().handle_packet(*position, packet.to_vec(), now)
+            }
+            Outbound::Broadcast => machine.node.broadcast_mut().handle_broadcast(packet.to_vec(), now),
             Outbound::Deliver(Port::Guest(guest)) => machine.for_guests.push((*guest, packet.to_vec())),
             Outbound::Deliver(Port::Vwire(_)) => panic!("no address is behind a wire"),
             Outbound::Deliver(Port::Host) => machine.tun.push(packet.to_vec()),
@@ -82,7 +84,7 @@ impl Lab {
         let from = flight.from.address().expect("machines have addresses");
         for at in 0..self.machines.len() {
             if self.machines[at].is_up && self.machines[at].remote != flight.from {
-                self.machines[at].node.handle_group(&flight.bytes, from, self.now);
+                self.machines[at].node.peering_mut().handle_group(&flight.bytes, from, self.now);
                 self.poll(at);
             }
         }
@@ -163,7 +165,7 @@ impl Lab {
                 Output::Transmit { remote, bytes, ttl } => self.fly(Flight { from, to: remote, bytes, ttl }),
                 Output::TransmitWhole { remote, bytes, node, token } => {
                     if bytes.len() > self.datagram_max {
-                        machine.node.handle_refused(node, token, now);
+                        machine.node.peering_mut().handle_refused(node, token, now);
                     } else {
                         self.fly(Flight { from, to: remote, bytes, ttl: None });
                     }
@@ -190,10 +192,10 @@ impl Lab {
                 Output::Routes(routes) => machine.host_routes = routes,
                 // The Node sends it on request.
                 Output::Zone(zone) => {
-                    assert!(zone.serial == machine.node.zone().serial);
+                    assert!(zone.serial == machine.node.naming().zone().serial);
                     assert!(!machine.node.tables_are_old(), "programs would see a name before its route");
                 }
-                Output::AppRecords(records) => assert_eq!(records, machine.node.app_records()),
+                Output::AppRecords(records) => assert_eq!(records, machine.node.directory().app_records()),
                 Output::Found { name, zone } => machine.found.push((name, zone)),
                 Output::Event(event) => machine.events.push(event),
                 Output::Wait(deadline, reason) => {

@@ -38,11 +38,12 @@ fn connects(lab: &mut Lab, port: u16) -> bool {
 }
 
 fn allow_everything(lab: &mut Lab) {
-    let policy = lab.machines[ADMIN].node.policy().clone();
+    let policy = lab.machines[ADMIN].node.access().policy().clone();
     let files = policy::files::with(&policy.files.unwrap(), policy::files::RULES, "default = 'allow'\n");
-    lab.command(ADMIN, |node, now| node.set_policy(&files, policy.history.heads(), now)).unwrap();
+    lab.command(ADMIN, |node, now| node.access_mut().set_policy(&files, policy.history.heads(), now))
+        .unwrap();
     lab.run(SECOND);
-    assert!(lab.machines[MEMBER].node.policy().document.allows_all());
+    assert!(lab.machines[MEMBER].node.access().policy().document.allows_all());
 }
 
 #[test]
@@ -55,10 +56,10 @@ fn a_policy_cannot_open_ports_that_the_owner_has_not_exposed() {
     list(&mut lab);
     assert_eq!(open(&mut lab), [true, false]);
     let exposure = Exposure { has_published: false, ports: "tcp/22".parse().unwrap() };
-    lab.command(MEMBER, |node, _| node.handle_exposure(Some(exposure)));
+    lab.command(MEMBER, |node, _| node.access_mut().handle_exposure(Some(exposure)));
     assert_eq!(open(&mut lab), [false, true]);
-    lab.command(MEMBER, |node, _| node.handle_exposure(None));
-    lab.command(MEMBER, |node, now| node.unpublish(&name("chess"), None, now)).unwrap();
+    lab.command(MEMBER, |node, _| node.access_mut().handle_exposure(None));
+    lab.command(MEMBER, |node, now| node.naming_mut().unpublish(&name("chess"), None, now)).unwrap();
     assert_eq!(open(&mut lab), [false, false]);
 }
 
@@ -70,7 +71,7 @@ fn an_admin_changes_neither_the_range_nor_the_kind_of_a_membership() {
     reissue(&mut lab, MEMBER, |claims| claims.ipv4 = "203.0.113.5/8".parse().unwrap());
     assert_eq!(*lab.machines[MEMBER].node.claims(), before);
     reissue(&mut lab, MEMBER, |claims| claims.ipv4 = "10.160.0.9/12".parse().unwrap());
-    assert_eq!(lab.machines[MEMBER].node.host_addresses().own[0], net("10.160.0.9/12"));
+    assert_eq!(lab.machines[MEMBER].node.naming().host_addresses().own[0], net("10.160.0.9/12"));
 }
 
 #[test]
@@ -87,18 +88,18 @@ fn a_public_member_accepts_only_the_routes_that_its_owner_lists() {
     let (mut lab, _) = garden();
     let prefixes = ["192.168.9.0/24", "203.0.0.0/8"].map(net);
     let offers = prefixes.map(|prefix| AdvertisedRoute { prefix, behind: None, is_masqueraded: true });
-    lab.command(ADMIN, |node, now| node.handle_offers(offers.to_vec(), now));
+    lab.command(ADMIN, |node, now| node.naming_mut().handle_offers(offers.to_vec(), now));
     // Without a router, an accepted prefix would be blocked.
     for prefix in prefixes.into_iter().chain([net("172.16.0.0/12")]) {
         lab.command(ADMIN, |node, now| node.approve_route("a", prefix, now)).unwrap();
         lab.run(SECOND);
     }
     let member = &lab.machines[MEMBER];
-    assert_eq!(member.node.routes()[2].state, RouteState::Rejected(RouteRefusal::PublicMember));
+    assert_eq!(member.node.naming().routes()[2].state, RouteState::Rejected(RouteRefusal::PublicMember));
     assert!(member.host_routes.taken.is_empty() && member.host_routes.blocked.is_empty());
     assert_eq!(lab.view(MEMBER).problems, [""; 0]);
     lab.command(MEMBER, |node, _| {
-        node.handle_host_networks(HostNetworks::default(), Some(vec![prefixes[0]]))
+        node.naming_mut().handle_host_networks(HostNetworks::default(), Some(vec![prefixes[0]]))
     });
     assert_eq!(lab.machines[MEMBER].host_routes.taken, prefixes[..1]);
 }
@@ -111,17 +112,17 @@ fn a_public_member_does_not_override_existing_host_routes() {
     let attached = HostNetworks { attached: vec![net("10.160.0.0/24")], ..HostNetworks::default() };
     let routed = HostNetworks { routed: vec![admin.into()], ..HostNetworks::default() };
     for networks in [attached, routed] {
-        lab.command(MEMBER, |node, _| node.handle_host_networks(networks.clone(), None));
+        lab.command(MEMBER, |node, _| node.naming_mut().handle_host_networks(networks.clone(), None));
         let host = &lab.machines[MEMBER].host_routes;
         let tables = &lab.machines[MEMBER].tables;
         assert!(host.local[0].contains(&admin) && host.members.is_empty() && host.blocked.is_empty());
         assert_eq!(tables.routes.next(admin), None);
         assert!(lab.view(MEMBER).problems[0].contains("`routes.accept = [\"10.160.0.0/12\"]`"));
-        lab.command(MEMBER, |node, _| node.handle_host_networks(networks, Some(vec![range])));
+        lab.command(MEMBER, |node, _| node.naming_mut().handle_host_networks(networks, Some(vec![range])));
         assert!(lab.machines[MEMBER].tables.routes.next(admin).is_some());
     }
     let everything = HostNetworks { routed: vec![net("10.0.0.0/8")], ..HostNetworks::default() };
-    lab.command(MEMBER, |node, _| node.handle_host_networks(everything, None));
+    lab.command(MEMBER, |node, _| node.naming_mut().handle_host_networks(everything, None));
     assert_eq!(lab.machines[MEMBER].tables.own_addresses(), &lab.mesh(MEMBER)[1..]);
     assert!(!lab.machines[MEMBER].host_routes.mesh.contains(&range));
 }
@@ -141,7 +142,7 @@ fn a_public_member_does_not_use_a_range_of_public_addresses() {
     lab.run(3 * SECOND);
     let member = &lab.machines[MEMBER];
     let is_v6 = |prefixes: &[IpNet]| matches!(prefixes, [IpNet::V6(_)]);
-    assert!(is_v6(&member.node.host_addresses().own) && is_v6(&member.host_routes.mesh));
+    assert!(is_v6(&member.node.naming().host_addresses().own) && is_v6(&member.host_routes.mesh));
     assert!(member.host_routes.members.is_empty() && lab.connected(MEMBER, ADMIN));
 }
 
@@ -161,7 +162,7 @@ fn a_public_member_cedes_a_range_that_would_hide_the_route_to_a_name_server() {
     for (attached, is_used) in [(vec![], false), (vec![net("10.170.0.0/24")], true)] {
         let networks =
             HostNetworks { attached, name_servers: name_servers.clone(), ..HostNetworks::default() };
-        lab.command(MEMBER, |node, _| node.handle_host_networks(networks, None));
+        lab.command(MEMBER, |node, _| node.naming_mut().handle_host_networks(networks, None));
         assert_eq!(lab.machines[MEMBER].host_routes.mesh.contains(&net("10.160.0.0/12")), is_used);
     }
 }

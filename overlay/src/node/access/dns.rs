@@ -1,0 +1,83 @@
+//! Admins' changes of DNS records and name servers, which are a part of the policy.
+
+use crate::node::AccessCommands;
+use crate::node::AccessQueries;
+use crate::node::CommandError;
+use policy::dns::{Change, DnsError, Server, Value};
+use std::time::Instant;
+use wire::{Name, Revision};
+
+impl AccessCommands<'_> {
+    /// Signs and publishes a version of the policy with this change, unless it changes nothing.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the entries are unchanged.
+    pub fn change_dns(&mut self, mut change: Change, now: Instant) -> Result<(), CommandError> {
+        self.node.membership.must_be_admin()?;
+        let policy = self.node.access().policy().clone();
+        // A new version would replace rules that we have never seen.
+        let files = policy.files.filter(|_| !policy.is_outdated).ok_or(CommandError::PolicyMissing)?;
+        match &mut change {
+            Change::Add(name, _) => {
+                let is_new = |name: &Name| policy.dns.reserved_names().all(|reserved| reserved != *name);
+                if let Some(name) = name.reserved_name().filter(is_new) {
+                    self.node.naming.must_be_free(
+                        &name,
+                        self.node.members(),
+                        self.node.membership.invites(),
+                    )?;
+                }
+            }
+            Change::Remove(..) => {}
+            Change::Forward(_, servers) => {
+                *servers = servers
+                    .iter()
+                    .map(|server| self.node.access().name_server(server))
+                    .collect::<Result<_, _>>()?;
+            }
+        }
+        let changed = change.apply(&files)?;
+        // From now on, an unconfirmed claim to the target does not count.
+        if let Change::Add(_, Value::Cname(target)) = &change
+            && let Some(name) = target.reserved_name()
+        {
+            self.node.with_naming(|naming, context| naming.attest_owner(name, context), now);
+        }
+        let parents = policy.history.heads();
+        if changed != *files || parents.len() > 1 {
+            self.set_policy(&changed, parents, now)?;
+        }
+        Ok(())
+    }
+}
+
+impl AccessQueries<'_> {
+    /// The invited members that run an older version, which ignores DNS entries.
+    #[must_use]
+    pub fn machines_without_dns_entries(self) -> Vec<Name> {
+        let machines = self.machine_policies().into_iter();
+        machines
+            .filter(|machine| machine.revision < Some(Revision::SIXTH))
+            .map(|machine| machine.name)
+            .collect()
+    }
+
+    /// Checks that a server is in the mesh. A machine is stored by its name, which stays when its address or keys change.
+    fn name_server(self, server: &Server) -> Result<Server, CommandError> {
+        if let Server::Address(address) = server
+            && !self.node.members().is_inside(*address)
+        {
+            let is_approved = self.node.members().routers().keys().any(|subnet| subnet.contains(address));
+            return if is_approved {
+                Ok(server.clone())
+            } else {
+                Err(DnsError::OutsideMesh(*address).into())
+            };
+        }
+        let claims = self.node.membership.select_claims(&server.to_string(), &self.node.naming)?;
+        if claims.roles.is_public() {
+            return Err(CommandError::Public(claims.name));
+        }
+        Ok(Server::Machine(claims.name))
+    }
+}

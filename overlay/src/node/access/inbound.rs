@@ -1,0 +1,88 @@
+//! The inbound filter: what other members may reach at this machine's own addresses, whatever the policy allows.
+//!
+//! It **must never** depend on records, only on the owner's settings and on the services that this node publishes.
+
+use crate::node::AccessCommands;
+use crate::node::AccessQueries;
+use crate::node::access::traffic_to;
+use crate::service::PublishedService;
+use policy::limits::FLOW_AGE_INTERVAL;
+use policy::{FlowTable, InboundFilter, Ports, Traffic};
+use std::sync::Arc;
+use std::time::Instant;
+
+/// The traffic that the owner lets other members send to this machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Exposure {
+    /// Whether the ports of the services that this node publishes are open, and ping while there are any.
+    pub has_published: bool,
+    /// Traffic that is always open.
+    pub ports: Ports,
+}
+
+/// The state of the inbound filter.
+pub(crate) struct InboundState {
+    /// `None` if the owner has set nothing.
+    exposure: Option<Exposure>,
+    /// `None` if everything is open.
+    pub(crate) filter: Option<Arc<InboundFilter>>,
+    pub(crate) next_aging: Instant,
+}
+
+impl InboundState {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self { exposure: None, filter: None, next_aging: now + FLOW_AGE_INTERVAL }
+    }
+
+    pub(crate) fn age_flows(&mut self, now: Instant) {
+        if now >= self.next_aging {
+            self.next_aging = now + FLOW_AGE_INTERVAL;
+            self.filter.iter().for_each(|filter| filter.age_flows());
+        }
+    }
+}
+
+impl AccessCommands<'_> {
+    /// Sets the owner's inbound filter. With `None`, a public member exposes what it publishes, and any other member
+    /// everything.
+    pub fn handle_exposure(&mut self, exposure: Option<Exposure>) {
+        self.node.access.inbound.exposure = exposure;
+        self.node.tables.outdate();
+    }
+
+    /// The filter for a new snapshot.
+    pub(crate) fn inbound_filter(&mut self) -> Option<Arc<InboundFilter>> {
+        let open = self.node.access().exposed_ports();
+        let random = &mut self.node.random;
+        self.node.access.inbound.filter = match self.node.access.inbound.filter.take() {
+            _ if open.is_all() => None,
+            Some(before) if *before.open() == open => Some(before),
+            before => {
+                let new_flows = || Arc::new(FlowTable::new([random.u64(), random.u64()]));
+                let flows = before.map_or_else(new_flows, |before| before.flows());
+                Some(Arc::new(InboundFilter::new(open, flows, std::array::from_fn(|_| random.u64()))))
+            }
+        };
+        self.node.access.inbound.filter.clone()
+    }
+}
+
+impl AccessQueries<'_> {
+    /// The traffic that the inbound filter accepts. The policy may allow less.
+    #[must_use]
+    pub fn exposed_ports(self) -> Ports {
+        let published = || self.node.naming().published_services().filter_map(ports_of).collect::<Ports>();
+        match &self.node.access.inbound.exposure {
+            Some(Exposure { has_published: true, ports }) => ports.union(&published()),
+            Some(Exposure { has_published: false, ports }) => ports.clone(),
+            None if self.node.claims().roles.is_public() => published(),
+            None => Ports::all(),
+        }
+    }
+}
+
+/// The port of a service, and ping. `None` if it runs on a guest.
+fn ports_of(service: &PublishedService) -> Option<Ports> {
+    let port = Ports::from(traffic_to(service.protocol, service.port));
+    service.guest().is_none().then(|| port.union(&Traffic::PING.into()))
+}

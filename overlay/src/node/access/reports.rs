@@ -1,0 +1,156 @@
+//! Each invited member reports which policy it applies, and which policies it could apply.
+
+use crate::node::AccessCommands;
+use crate::node::AccessQueries;
+use policy::{Document, files};
+use std::collections::BTreeMap;
+use std::time::Instant;
+use wire::credential::CLOCK_SKEW_S;
+use wire::policy::PolicyFiles;
+use wire::record::{Content, Key, PolicyReport};
+use wire::{Claims, Kind, Name, NodeId, Record, Revision};
+
+/// The state of the policy on one machine, as far as this node knows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MachinePolicy {
+    /// The name of the machine's node.
+    pub name: Name,
+    /// Its latest report. `None` if it runs an older version, or if no running node has heard from it.
+    pub report: Option<PolicyReport>,
+    /// The highest protocol revision that it supports; `None` if unknown.
+    pub revision: Option<Revision>,
+}
+
+impl AccessCommands<'_> {
+    /// Notes that the caller answers [`crate::AccessCommands::poll_rego`] by evaluating the documents, and reports that to the network.
+    pub fn handle_rego_support(&mut self, now: Instant) {
+        self.node.access.handle_rego_support();
+        self.report_policy(now);
+    }
+
+    /// Publishes our report if it has changed.
+    pub(crate) fn report_policy(&mut self, now: Instant) {
+        let node = self.node.identity.node();
+        let is_invited =
+            self.node.members().credentials(&node).is_some_and(|claims| !claims.roles.is_public());
+        if is_invited && self.node.access().held_report(node).as_ref() != Some(self.node.access.report()) {
+            let content = Content::PolicyReport { node, report: self.node.access.report().clone() };
+            self.node.publish_record(&content, &key_of_report(node), None, now);
+        }
+    }
+}
+
+impl AccessQueries<'_> {
+    /// The policy on each invited member, including this one, ordered by name. Public members do not report theirs.
+    #[must_use]
+    pub fn machine_policies(self) -> Vec<MachinePolicy> {
+        let invited = self.node.members().invited();
+        let mut machines: Vec<MachinePolicy> = invited.map(|claims| self.machine_policy(claims)).collect();
+        machines.sort_by(|a, b| a.name.cmp(&b.name));
+        machines
+    }
+
+    pub(crate) fn machine_policy(self, claims: &Claims) -> MachinePolicy {
+        let revisions = self.node.transport.peers.get(&claims.node).and_then(|peer| peer.revisions);
+        let in_handshake = revisions.map(|revisions| revisions.highest());
+        // After a downgrade, the last report stays behind.
+        let is_old = in_handshake.is_some_and(|revision| revision < Kind::PolicyReport.revision());
+        let report = self.held_report(claims.node).filter(|_| !is_old);
+        let reported = report.as_ref().and_then(|report| Revision::new(report.revision));
+        MachinePolicy { name: claims.name.clone(), report, revision: in_handshake.or(reported) }
+    }
+
+    /// One sentence for each group of machines that would not apply a new version with these files as it is written.
+    /// `document` contains the rules of `files`.
+    #[must_use]
+    pub fn policy_warnings(self, files: &PolicyFiles, document: &Document, now: Instant) -> Vec<String> {
+        let needed = document.revision();
+        let has_rego = !files::rego(files).is_empty();
+        let is_ahead = self.node.access.required() > Some(self.node.unix_s(now).saturating_add(CLOCK_SKEW_S));
+        let obstacle = |machine: &MachinePolicy| {
+            let revision = machine.revision.unwrap_or(Revision::OLDEST_SUPPORTED);
+            match &machine.report {
+                _ if revision < Kind::Policy.revision() => Some(Obstacle::NoPolicies),
+                _ if revision < needed => Some(Obstacle::UnknownRules),
+                None if is_ahead => Some(Obstacle::FutureNumber),
+                None if has_rego => Some(Obstacle::RegoUnknown),
+                Some(report) if has_rego && !report.has_rego => Some(Obstacle::NoRego),
+                None | Some(_) => None,
+            }
+        };
+        let workloads = if document.allows_all() { Obstacle::OpenWorkloads } else { Obstacle::WeakWorkloads };
+        let workloads = document.grants_workloads().then_some(workloads);
+        let services = document.services().next().map(|_| Obstacle::FreeNames);
+        let mut groups = BTreeMap::<Obstacle, Vec<Name>>::new();
+        for machine in self.machine_policies() {
+            let revision = machine.revision.unwrap_or(Revision::OLDEST_SUPPORTED);
+            let is_lenient = (needed..Revision::FIFTH).contains(&revision);
+            let gaps = workloads.into_iter().chain(services).filter(|_| is_lenient);
+            for obstacle in obstacle(&machine).into_iter().chain(gaps) {
+                groups.entry(obstacle).or_default().push(machine.name.clone());
+            }
+        }
+        groups.iter().map(|(obstacle, names)| obstacle.sentence(names)).collect()
+    }
+
+    pub(crate) fn held_report(self, node: NodeId) -> Option<PolicyReport> {
+        self.node.directory.registry().get(&key_of_report(node)).and_then(Record::policy_report)
+    }
+}
+
+/// The key of a node's report.
+pub(crate) fn key_of_report(owner: NodeId) -> Key {
+    Key { kind: Kind::PolicyReport, owner, name: String::new() }
+}
+
+/// Why a machine would not apply a policy as it is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Obstacle {
+    NoPolicies,
+    UnknownRules,
+    /// An older admin numbered a version by its fast clock, and older nodes reject numbers that are ahead of theirs.
+    FutureNumber,
+    NoRego,
+    RegoUnknown,
+    OpenWorkloads,
+    WeakWorkloads,
+    FreeNames,
+}
+
+impl Obstacle {
+    fn sentence(self, names: &[Name]) -> String {
+        let names = names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
+        match self {
+            Self::NoPolicies => {
+                format!(
+                    "the older Hopmesh on {names} ignores policies and allows all traffic: upgrade it first"
+                )
+            }
+            Self::UnknownRules => {
+                format!(
+                    "the older Hopmesh on {names} cannot read these rules and would deny all traffic: upgrade it first"
+                )
+            }
+            Self::FutureNumber => format!(
+                "an earlier version was signed with a fast clock, so an older Hopmesh on {names} would ignore this one: upgrade it first"
+            ),
+            Self::NoRego => {
+                format!(
+                    "Hopmesh on {names} was built without Rego, so Rego documents would allow nothing there"
+                )
+            }
+            Self::RegoUnknown => format!(
+                "Hopmesh on {names} does not report whether it evaluates Rego; if not, Rego documents allow nothing there"
+            ),
+            Self::OpenWorkloads => format!(
+                "the older Hopmesh on {names} ignores deploy: and host: while the default is \"allow\", so every member can run programs and read secrets there: upgrade it first"
+            ),
+            Self::WeakWorkloads => format!(
+                "the older Hopmesh on {names} does not protect the names of workloads, or its topics from their authors: upgrade it first"
+            ),
+            Self::FreeNames => format!(
+                "the older Hopmesh on {names} lets any member take the name in a service: rule once its owner withdraws it: upgrade it first"
+            ),
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The public functions for HTTPS certificates.
+
+use crate::node::CertificatesCommands;
+use crate::node::CertificatesQueries;
+use crate::node::certificates::{Certificate, CertificateError, Certificates, SavedCertificates};
+use std::time::Instant;
+use wire::Name;
+
+impl CertificatesCommands<'_> {
+    /// Starts to request and issue certificates for the zone `NETWORK.suffix`. Before this call, the Node ignores all
+    /// messages about them.
+    pub fn start_certificates(&mut self, suffix: &str, saved: SavedCertificates, now: Instant) {
+        let zone = format!("{}.{}", self.node.members().network.name, suffix.trim_end_matches('.'));
+        let root = *self.node.members().own().root();
+        let own = self.node.identity.signing.clone();
+        self.node.certificates = Some(Certificates::new(zone.to_ascii_lowercase(), saved, root, own, now));
+    }
+
+    /// Applies a changed suffix. The certificates for the former zone are dropped.
+    pub fn handle_suffix(&mut self, suffix: &str, now: Instant) {
+        if let Some(certificates) = &self.node.certificates {
+            self.start_certificates(suffix, certificates.store.saved.clone(), now);
+        }
+    }
+
+    /// Requests the certificate of this node's name or of one of its services, and renews it for as long as the node
+    /// has that name. [`Event::Certified`] reports each new certificate. HTTPS services need no request.
+    ///
+    /// # Errors
+    /// If this node cannot have a certificate for the name.
+    pub fn request_certificate(&mut self, name: &Name, now: Instant) -> Result<(), CertificateError> {
+        let requested = self.node.with_certificates(|it, context| it.request(name, context, now), now);
+        requested.unwrap_or(Err(CertificateError::Unanswered))
+    }
+
+    /// Requests the CA's certificate, and connects to admins if necessary.
+    pub fn request_authority(&mut self, now: Instant) {
+        self.node.with_certificates(|certificates, _| certificates.request_authority(now), now);
+    }
+}
+
+impl<'a> CertificatesQueries<'a> {
+    /// The zone of the certificates, such as `home.internal`; empty before [`crate::CertificatesCommands::start_certificates`].
+    #[must_use]
+    pub fn certificate_zone(self) -> &'a str {
+        self.node.certificates.as_ref().map_or("", |certificates| &certificates.store.zone)
+    }
+
+    /// Checks whether admins issue certificates to this node at all.
+    ///
+    /// # Errors
+    /// [`CertificateError::NotAdmitted`].
+    pub fn may_have_certificates(self) -> Result<(), CertificateError> {
+        if self.node.claims().roles.is_public() { Err(CertificateError::NotAdmitted) } else { Ok(()) }
+    }
+
+    /// The latest certificate of a name. It may have expired, or this machine's clock may be wrong.
+    #[must_use]
+    pub fn latest_certificate(self, name: &Name) -> Option<Certificate> {
+        self.node.certificates.as_ref()?.store.certificate(name)
+    }
+
+    /// The certificate of a name, if it is valid.
+    ///
+    /// # Errors
+    /// The reason why there is none.
+    pub fn certificate(self, name: &Name, now: Instant) -> Result<Certificate, CertificateError> {
+        let certificates = self.node.certificates.as_ref().ok_or(CertificateError::Unanswered)?;
+        let store = &certificates.store;
+        let valid = store.certificate(name).filter(|_| store.is_valid(name, self.node.today(now)));
+        valid.ok_or_else(|| {
+            self.node.read_context(|context| certificates.why_missing(Some(name), context), now)
+        })
+    }
+
+    /// The CA's certificate in DER. The root key has signed it, and it permits only [`crate::CertificatesQueries::certificate_zone`].
+    ///
+    /// # Errors
+    /// The reason why this node does not have it.
+    pub fn authority(self, now: Instant) -> Result<Vec<u8>, CertificateError> {
+        let certificates = self.node.certificates.as_ref().ok_or(CertificateError::Unanswered)?;
+        let reason = || self.node.read_context(|context| certificates.why_missing(None, context), now);
+        certificates.store.authority().ok_or_else(reason)
+    }
+
+    /// One sentence for each certificate that is missing or expires soon.
+    #[must_use]
+    pub fn certificate_problems(self, now: Instant) -> Vec<String> {
+        let Some(certificates) = &self.node.certificates else { return vec![] };
+        self.node.read_context(|context| certificates.problems(context), now)
+    }
+}

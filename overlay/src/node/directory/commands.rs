@@ -1,0 +1,71 @@
+//! Commands of programs on this machine: application records, and lookups of names in shards of other nodes.
+
+use crate::app_record::AppRecords;
+use crate::node::AppRecordError;
+use crate::node::DirectoryCommands;
+use crate::node::DirectoryQueries;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use wire::Name;
+use wire::record::AppRecordName;
+
+impl DirectoryCommands<'_> {
+    /// Publishes an application record, or replaces the one with this name. With a time to live, it ends after this time
+    /// unless it is put again. Otherwise it is permanent, and written to disk before later outputs.
+    ///
+    /// Other nodes forward 20 changes a second of one node ([`registry::limits::GOSSIP_INTERVAL`]), including those of its
+    /// services. Further ones spread by comparison, which takes some seconds.
+    ///
+    /// # Errors
+    /// [`AppRecordError`]; nothing has changed then.
+    pub fn put_record(
+        &mut self,
+        name: &AppRecordName,
+        value: &[u8],
+        ttl: Option<Duration>,
+        now: Instant,
+    ) -> Result<(), AppRecordError> {
+        self.node.with_directory(
+            |directory, context| directory.put_app_record(name, value, ttl, context, now),
+            now,
+        )
+    }
+
+    /// Deletes an application record of this node. It ends on all nodes, including those that are offline now.
+    ///
+    /// # Errors
+    /// [`AppRecordError::Revoked`] and [`AppRecordError::NotFound`].
+    pub fn delete_record(&mut self, name: &AppRecordName, now: Instant) -> Result<(), AppRecordError> {
+        self.node.with_directory(|directory, context| directory.delete_app_record(name, context, now), now)
+    }
+
+    /// Fetches the application records with this name from the nodes of its shard, if they are not all here. Within
+    /// about two seconds, a snapshot follows for which [`AppRecords::is_complete_for`] this name. If none follows, no
+    /// member that holds the name has answered. Gossip keeps the records up to date until 30 s after the last call. If
+    /// more than [`wire::control::FOUND_MAX`] nodes have records with this name, only some of them are found.
+    ///
+    /// Returns false if too many lookups are in progress.
+    pub fn find_record(&mut self, name: &AppRecordName, now: Instant) -> bool {
+        self.node.with_directory(|directory, context| directory.find_app_record(name, context, now), now)
+    }
+
+    /// Looks up a service name, here or at members that hold its shard. The result is [`crate::Output::Found`], after at
+    /// most two seconds. Returns false if too many lookups are in progress; there is no result then.
+    pub fn find(&mut self, name: &Name, now: Instant) -> bool {
+        self.node.with_directory(|directory, context| directory.find(name, context, now), now)
+    }
+}
+
+impl DirectoryQueries<'_> {
+    /// The application records that this node holds. Changes arrive as [`crate::Output::AppRecords`].
+    #[must_use]
+    pub fn app_records(self) -> Arc<AppRecords> {
+        self.node.directory.app_records().clone()
+    }
+
+    /// Whether [`crate::DirectoryQueries::app_records`] contains all changes so far. If not, [`crate::Output::AppRecords`] follows soon.
+    #[must_use]
+    pub fn has_current_app_records(self) -> bool {
+        self.node.directory.has_current_app_records()
+    }
+}

@@ -1,0 +1,105 @@
+//! The public functions that find, rename and remove the guests of any host.
+
+use crate::log::Verb;
+use crate::node::CommandError;
+use crate::node::NamingCommands;
+use crate::node::NamingQueries;
+use policy::files::guest_tags;
+use registry::ZoneGuest;
+use std::time::Instant;
+use wire::record::{Content, Key, RemovedGuest};
+use wire::{Claims, Kind, Name, Revision};
+
+/// The result of [`crate::NamingCommands::revoke_guest`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GuestRevocation {
+    /// The guest.
+    pub guest: ZoneGuest,
+    /// The machines that the guest may still reach, because neither they nor its host know removals. The host is one of
+    /// them.
+    pub outdated: Vec<Name>,
+}
+
+impl NamingCommands<'_> {
+    /// Renames a guest of this node. It keeps its key, its addresses and its session. Returns its former name.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn rename_guest(&mut self, selector: &str, name: Name, now: Instant) -> Result<Name, CommandError> {
+        let guest = self.node.naming().select_guest(selector)?;
+        if guest.name == name {
+            return Ok(name);
+        }
+        if guest.host != self.node.identity.node() {
+            return Err(CommandError::GuestElsewhere(guest.name, guest.host_name));
+        }
+        let files = self.node.access().policy().files.clone().unwrap_or_default();
+        let has_tags = !guest_tags(&files, &guest.name, &guest.addresses()).is_empty();
+        if has_tags
+            || self
+                .node
+                .naming()
+                .published_services()
+                .any(|service| service.guest() == Some(guest.name.as_str()))
+        {
+            return Err(CommandError::GuestNameInUse(guest.name));
+        }
+        self.node.with_naming(|naming, context| naming.rename_guest(&guest.name, name, context), now)?;
+        Ok(guest.name)
+    }
+
+    /// Removes a guest of this node, or as an admin the guest of any host. The host need not be online.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn revoke_guest(&mut self, selector: &str, now: Instant) -> Result<GuestRevocation, CommandError> {
+        let guest = self.node.naming().select_guest(selector)?;
+        let own = self.node.identity.node();
+        if guest.host == own {
+            self.remove_guest(&guest.name, now)?;
+            return Ok(GuestRevocation { guest, outdated: vec![] });
+        }
+        let host =
+            self.node.members().credentials(&guest.host).filter(|_| self.node.members().is_admin(&own));
+        let Some(host) = host.map(Claims::ipv6) else {
+            return Err(CommandError::NoSuchGuest(guest.name, Some(guest.host_name)));
+        };
+        if !self.node.directory.registry().has_room(Kind::GuestRemoval, own) {
+            return Err(CommandError::TooManyRemovals(guest.host_name));
+        }
+        let removed = RemovedGuest { name: guest.name.clone(), host, key: guest.key, ipv4: guest.v4 };
+        self.publish_guest_removal(removed, now);
+        self.node.log_action(Verb::RemovedGuest.of(guest.name.as_str()).with("host", &guest.host_name), now);
+        // All packets of a guest pass its host, so an up-to-date host also protects the older machines.
+        let outdated = self.node.peering().machines_before(Revision::SIXTH);
+        let outdated = if outdated.contains(&guest.host_name) { outdated } else { vec![] };
+        Ok(GuestRevocation { guest, outdated })
+    }
+
+    pub(crate) fn publish_guest_removal(&mut self, guest: RemovedGuest, now: Instant) {
+        let name = guest.record_name(&self.node.members().id());
+        let key = Key { kind: Kind::GuestRemoval, owner: self.node.identity.node(), name };
+        let by = Box::new(self.node.members().own().clone());
+        self.node.publish_record(&Content::GuestRemoval { guest, by }, &key, None, now);
+    }
+}
+
+impl NamingQueries<'_> {
+    /// Finds a guest by its name, also as `NAME.HOST`, `NAME@HOST` or in DNS form, or by its mesh address. If several
+    /// guests have the name, it selects our own.
+    ///
+    /// # Errors
+    /// [`CommandError::UnknownGuest`] and [`CommandError::AmbiguousGuest`].
+    pub fn select_guest(self, selector: &str) -> Result<ZoneGuest, CommandError> {
+        self.node.membership.select_guest(selector, &self.node.naming)
+    }
+
+    /// Whether a selector refers to a guest, and to no node.
+    #[must_use]
+    pub fn is_guest(self, selector: &str) -> bool {
+        matches!(
+            self.node.select(selector),
+            Err(CommandError::IsGuest(..) | CommandError::AmbiguousGuest(..))
+        )
+    }
+}

@@ -1,0 +1,52 @@
+//! Identifies the machine behind a mesh address.
+
+use crate::node::NamingQueries;
+use policy::files::guest_tags;
+use registry::ZoneGuest;
+use std::net::IpAddr;
+use wire::credential::Claims;
+
+/// The machine behind a mesh address.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WhoIs {
+    /// A member, with the claims in its credential.
+    Node(Box<Claims>),
+    /// A guest of a member, with its tags.
+    Guest(ZoneGuest, Vec<wire::Name>),
+}
+
+impl NamingQueries<'_> {
+    /// The machine with a mesh address, or `None` if there is none. IPv4 addresses may be mapped to IPv6.
+    ///
+    /// The answer follows the same rule as the source check of the packet path: the owner of the longest prefix counts.
+    /// An accepted packet with this source address is therefore from this machine.
+    #[must_use]
+    pub fn who_is(self, address: IpAddr) -> Option<WhoIs> {
+        if self.node.membership.is_revoked() {
+            return None;
+        }
+        let address = address.to_canonical();
+        let owners = self.node.members().owners().filter(|(prefix, _)| prefix.contains(&address));
+        let owner = owners.max_by_key(|(prefix, _)| prefix.prefix_len()).map(|(_, node)| node);
+        let owns_address =
+            |claims: &&Claims| [claims.ipv4.addr().into(), IpAddr::V6(claims.ipv6())].contains(&address);
+        if let Some(claims) =
+            owner.and_then(|node| self.node.members().credentials(&node)).filter(owns_address)
+        {
+            return Some(WhoIs::Node(Box::new(claims.clone())));
+        }
+        // Only IPv4 addresses of guests are in prefixes of their hosts.
+        let is_it = |guest: &ZoneGuest| {
+            guest.addresses().contains(&address) && owner.is_none_or(|owner| owner == guest.host)
+        };
+        let guest = self.guests().into_iter().find(is_it)?;
+        let tags = self
+            .node
+            .access()
+            .policy()
+            .files
+            .as_ref()
+            .map(|files| guest_tags(files, &guest.name, &guest.addresses()));
+        Some(WhoIs::Guest(guest, tags.unwrap_or_default()))
+    }
+}

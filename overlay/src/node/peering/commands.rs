@@ -1,0 +1,294 @@
+//! The public functions for everything below the mesh: addresses of this machine, packets without a session, TCP streams,
+//! and the ways to find peers.
+
+use crate::StreamAddress;
+use crate::drops::DropReason;
+use crate::node::PeeringCommands;
+use crate::node::PeeringQueries;
+use crate::node::invites::{InviteState, InviteView};
+use crate::node::peering::endpoints;
+use crate::node::peering::{Carriers, DhtEvent, ShapingParams, is_cut_off, path_mtu};
+use crate::node::{CommandError, Selected};
+use crate::sent::{Handshakes, TrafficStats};
+use crate::state::Contact;
+use nat::{Remote, Source};
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+use wire::datagram::{AddressRecordStage, Datagram};
+use wire::{Candidate, NodeId, StreamUrl};
+
+/// The addresses of this machine.
+impl PeeringCommands<'_> {
+    /// Updates the addresses of this machine's interfaces. Call it whenever they may have changed.
+    pub fn handle_candidates(&mut self, candidates: Vec<Candidate>, now: Instant) {
+        self.node.with_peering(|peering, context| peering.handle_candidates(candidates, context, now), now);
+    }
+
+    /// Handles a report of our address from a STUN server or a DHT node.
+    pub fn handle_observation(&mut self, server: SocketAddr, observed: SocketAddr, now: Instant) {
+        self.node
+            .with_prober(|prober, context| prober.handle_server_report(server, observed, context, now), now);
+    }
+
+    /// Sets the external addresses that a router forwards to us.
+    pub fn handle_port_mapping(&mut self, external: Vec<Candidate>, now: Instant) {
+        self.node.with_prober(|prober, context| prober.handle_port_mapping(external, context, now), now);
+    }
+
+    /// Sets whether IPv6 is switched off on this host. Other nodes then do not use our IPv6 mesh address.
+    pub fn handle_ipv4_only(&mut self, is_ipv4_only: bool, now: Instant) {
+        self.node.with_prober(|prober, _| prober.handle_ipv4_only(is_ipv4_only), now);
+    }
+
+    /// Sets the TCP port on which this host accepts datagrams in WebSockets.
+    pub fn handle_stream_port(&mut self, port: Option<u16>, now: Instant) {
+        self.node.with_prober(|prober, _| prober.handle_stream_port(port), now);
+    }
+
+    /// Replaces all sessions and renews the services of this node after the machine was suspended. The time of `now` stood
+    /// still meanwhile, but for other nodes our sessions and leases have expired.
+    pub fn handle_resume(&mut self, now: Instant) {
+        let connected: Vec<NodeId> = self.node.transport.peers.connected().map(|peer| peer.node).collect();
+        connected.into_iter().for_each(|node| self.node.disconnect(node, now));
+        self.node.naming.renew_services(now);
+    }
+}
+
+/// The addresses of this machine.
+impl PeeringQueries<'_> {
+    /// This machine's addresses on the internet, as far as they are known. Behind a NAT, they belong to its router.
+    #[must_use]
+    pub fn public_addresses(self, now: Instant) -> Vec<IpAddr> {
+        self.node.peering.reachability().outside(now)
+    }
+
+    /// Whether other machines depend on sending to our port first: this node is alone, has a public address, has an open
+    /// invite, or has guests. Other nodes work behind a closed firewall, as they do behind a NAT.
+    #[must_use]
+    pub fn expects_to_be_dialled(self, now: Instant) -> bool {
+        let own = self.node.claims();
+        let is_ours = |invite: &InviteView| invite.state == InviteState::Open && invite.maker == own.name;
+        let is_alone = self.node.members().iter().all(|claims| claims.node == own.node);
+        let is_entry_node = own.roles.admin && self.node.admission().is_ok_and(|admission| admission.is_open);
+        let has_guests = self.node.naming().hosted_guests().values().any(|guest| !guest.is_transient);
+        let is_public = !own.roles.is_public() && self.node.peering.reachability().may_be_dialled();
+        is_alone || is_entry_node || has_guests || is_public || self.node.invites(now).iter().any(is_ours)
+    }
+}
+
+/// Packets and paths.
+impl PeeringCommands<'_> {
+    /// Handles a packet that a worker could not send: the peer at this position of the tables had no session, or its
+    /// budget was used up.
+    pub fn handle_packet(&mut self, position: usize, packet: Vec<u8>, now: Instant) {
+        self.node.with_peering(
+            |peering, context| peering.staging.handle_packet(position, packet, context.transport, now),
+            now,
+        );
+    }
+
+    /// A stream was opened, and `remote` is its other end. If we opened it, starts handshakes with the peers that may
+    /// be there.
+    pub fn handle_stream_opened(&mut self, number: u32, remote: &StreamAddress, dialled: bool, now: Instant) {
+        self.node.with_peering(
+            |peering, context| peering.streams.handle_opened(number, remote, dialled, context, now),
+            now,
+        );
+    }
+
+    /// Sets the URLs of the invite with which this node has joined, the most promising first. They are dialled while it
+    /// knows no member's URL.
+    pub fn handle_invite_urls(&mut self, urls: Vec<StreamUrl>) {
+        self.node.peering.streams.invite_urls = urls;
+    }
+
+    /// A stream was closed.
+    pub fn handle_stream_closed(&mut self, number: u32, now: Instant) {
+        self.node.with_peering(
+            |peering, context| peering.handle_stream_closed(number, context.transport, now),
+            now,
+        );
+    }
+
+    /// The host cannot send this probe unfragmented ([`crate::Output::TransmitWhole`]).
+    pub fn handle_refused(&mut self, node: NodeId, token: u64, now: Instant) {
+        self.node
+            .with_peering(|_, context| path_mtu::handle_refused(node, token, context.transport, now), now);
+    }
+
+    /// The host had to fragment packets to this remote although it should not have.
+    pub fn handle_too_long(&mut self, remote: Remote, now: Instant) {
+        self.node.with_peering(|_, context| path_mtu::handle_too_long(remote, context.transport, now), now);
+    }
+
+    /// Sends an overlay ping. [`crate::Output::PingDone`] reports the result under the returned ticket, after `timeout` at
+    /// the latest.
+    ///
+    /// # Errors
+    /// [`CommandError`].
+    pub fn ping(
+        &mut self,
+        selector: &str,
+        timeout: Duration,
+        now: Instant,
+    ) -> Result<(u64, Selected), CommandError> {
+        if self.node.membership.is_revoked() {
+            return Err(CommandError::Revoked);
+        }
+        let selected = self.node.select(selector)?;
+        if selected.node == self.node.identity.node() {
+            return Err(CommandError::Oneself(selected.name));
+        }
+        let ticket = self
+            .node
+            .with_peering(|peering, context| peering.pings.start(selected.node, timeout, context, now), now)
+            .ok_or(CommandError::TooManyPings)?;
+        Ok((ticket, selected))
+    }
+}
+
+/// Packets and paths.
+impl PeeringQueries<'_> {
+    /// The addresses of the members that have this URL, in case its name cannot be resolved.
+    #[must_use]
+    pub fn addresses_behind(self, url: &StreamUrl) -> Vec<IpAddr> {
+        let owners = endpoints::owners_of(url, &self.node.directory, self.node.members());
+        let peers = owners.iter().filter_map(|node| self.node.transport.peers.get(node));
+        let candidates = peers.flat_map(|peer| peer.paths.candidates.targets());
+        nat::distinct(candidates.map(|candidate| candidate.socket_address().ip()), usize::MAX)
+    }
+
+    /// Whether peers are missing, and this machine's network may be the reason.
+    #[must_use]
+    pub fn is_cut_off(self) -> bool {
+        let peers = &self.node.transport.peers;
+        peers.missing().next().is_some() && is_cut_off(peers, self.node.peering.link_states.topology())
+    }
+}
+
+/// Ways to find peers.
+impl PeeringCommands<'_> {
+    /// Adds a peer whose keys are known without a record, such as a stored contact. Ignores revoked nodes.
+    pub fn learn_contact(&mut self, contact: &Contact, source: Source, now: Instant) {
+        if self.node.claims().roles.is_provisional {
+            // The member that admitted us may have lied about the keys of the others.
+            self.handle_seed(
+                &contact.candidates.iter().map(Candidate::socket_address).collect::<Vec<_>>(),
+                now,
+            );
+        }
+        self.node.with_peering(
+            |peering, context| peering.roster.handle_contact(contact, source, context, now),
+            now,
+        );
+    }
+
+    /// Sets the carriers for address records. Without any, this node sends no records but still answers asks.
+    pub fn handle_carriers(&mut self, carriers: Carriers, now: Instant) {
+        self.node.with_peering(
+            |peering, context| {
+                peering.discovery.handle_carriers(carriers, peering.prober.reachability(), context, now)
+            },
+            now,
+        );
+    }
+
+    /// Adds new addresses where members may be. We ask them until we have a session with any member, and a few times
+    /// if another one is missing.
+    pub fn handle_seed(&mut self, addresses: &[SocketAddr], now: Instant) {
+        self.node.peering.discovery.handle_seed(addresses, now);
+    }
+
+    /// Handles a datagram sent to the LAN's group. Its source address is unverified.
+    pub fn handle_group(&mut self, bytes: &[u8], from: SocketAddr, now: Instant) {
+        match Datagram::parse(bytes) {
+            Some(Datagram::AddressRecord(message)) if message.stage == AddressRecordStage::Beacon => {
+                self.node.with_peering(
+                    |peering, context| {
+                        let opened = peering.discovery.handle_beacon(&message, from, context, now);
+                        peering.route_record(opened, context, now);
+                    },
+                    now,
+                );
+            }
+            // A joiner that reaches none of the addresses in its invite.
+            Some(Datagram::Enrolment(message)) => {
+                let passes = |(id, key)| id == message.invite && message.passes(&key);
+                if !self.node.membership.invite_keys().any(passes) {
+                    return self.node.drops.count(DropReason::BadMac1);
+                }
+                let invite = message.invite;
+                if self
+                    .node
+                    .with_membership(|membership, context| membership.answers_on_lan(&invite, context), now)
+                {
+                    self.node.consume_enrolment(&message, Remote::udp(from), now);
+                }
+            }
+            Some(_) | None => self.node.drops.count(DropReason::Unknown),
+        }
+    }
+
+    /// Handles an event from the DHT.
+    pub fn handle_dht(&mut self, event: DhtEvent, now: Instant) {
+        self.node.membership.handle_dht(&event, now);
+        self.node.with_peering(
+            |peering, context| {
+                if let Some(opened) =
+                    peering.discovery.handle_dht(event, peering.prober.reachability(), context, now)
+                {
+                    peering.route_record(opened, context, now);
+                }
+            },
+            now,
+        );
+    }
+}
+
+/// Ways to find peers.
+impl PeeringQueries<'_> {
+    /// Whether no peer is connected.
+    #[must_use]
+    pub fn is_isolated(self) -> bool {
+        self.node.transport.peers.is_alone()
+    }
+
+    /// Whether to resolve a seed again, whose name had these addresses: a peer is missing, and none is connected there.
+    #[must_use]
+    pub fn needs_seed(self, addresses: &[SocketAddr]) -> bool {
+        let peers = &self.node.transport.peers;
+        let is_searching = peers.is_alone() || peers.missing().next().is_some();
+        is_searching
+            && !self.node.membership.is_revoked()
+            && !addresses.iter().any(|address| peers.is_connected_at(*address))
+    }
+
+    /// When we last published our address record.
+    #[must_use]
+    pub fn last_published(self) -> Option<Instant> {
+        self.node.peering.discovery.last_published()
+    }
+}
+
+/// Counters and settings.
+impl PeeringCommands<'_> {
+    /// Applies the settings of shaping, which is off until then. The caller must run a [`crate::fastpath::Shaper`].
+    pub fn handle_shaping(&mut self, params: ShapingParams) {
+        self.node.peering.shaping.replace(params, &mut self.node.transport.peers);
+    }
+}
+
+/// Counters and settings.
+impl<'a> PeeringQueries<'a> {
+    /// Traffic that this node has sent on its own account, by kind.
+    #[must_use]
+    pub fn sent(self) -> &'a TrafficStats {
+        self.node.transport.sent()
+    }
+
+    /// Number of handshakes that led to a session, including rekeys.
+    #[must_use]
+    pub fn handshakes(self) -> Handshakes {
+        self.node.peering.sessions.counts
+    }
+}

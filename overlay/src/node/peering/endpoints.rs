@@ -1,0 +1,160 @@
+//! Endpoints: publishes the DNS names and URLs of this node, and reads those of other members.
+
+use crate::limits::MEMBER_NAMES_MAX;
+use crate::members::{Members, may_admit};
+use crate::node::PeeringCommands;
+use crate::node::PeeringQueries;
+use crate::node::directory::Directory;
+use crate::peer::Peer;
+use nat::Source;
+use std::net::SocketAddr;
+use std::time::Instant;
+use wire::endpoint::ENDPOINTS_MAX;
+use wire::record::{Content, Key};
+use wire::{Candidate, Endpoint, HostPort, Kind, NodeId, StreamUrl};
+
+impl PeeringCommands<'_> {
+    /// Sets the DNS names and URLs under which this node can be reached, the preferred one first. Only the first
+    /// [`ENDPOINTS_MAX`] are published, and none of a public member.
+    pub fn handle_endpoints(&mut self, mut endpoints: Vec<Endpoint>, now: Instant) {
+        endpoints.truncate(ENDPOINTS_MAX);
+        self.node.peering.own_endpoints = Some(endpoints);
+        self.publish_endpoints(now);
+    }
+
+    /// Sets the addresses of a member's DNS names. They get no more datagrams than any address that it announces.
+    pub fn handle_resolved(&mut self, node: NodeId, addresses: &[SocketAddr], now: Instant) {
+        let is_usable = |candidate: &Candidate| {
+            let address = candidate.socket_address();
+            !address.ip().is_loopback() && !self.node.naming.is_inside(address, self.node.members())
+        };
+        let candidates: Vec<Candidate> =
+            addresses.iter().copied().filter_map(Candidate::new).filter(is_usable).collect();
+        let is_isolated = self.node.peering().is_isolated();
+        let Some(peer) = self.node.transport.peers.get_mut(&node) else { return };
+        peer.paths.candidates.replace(Source::Name, &candidates);
+        if !candidates.is_empty() && !peer.is_connected() {
+            if is_isolated {
+                peer.mark_used(now);
+            }
+            // A new address often lies beside the old one, whose silence has used up the budget of their network.
+            peer.paths.handle_sign_of_life(now);
+            peer.reset_backoff(now);
+        }
+    }
+
+    /// Publishes our endpoints if the record has others. A missing record counts as an empty one.
+    pub(crate) fn publish_endpoints(&mut self, now: Instant) {
+        let node = self.node.identity.node();
+        let Some(endpoints) = self.node.peering.own_endpoints.clone() else { return };
+        if self.node.must_be_invited().is_ok() && self.node.peering().endpoints_of(node) != endpoints {
+            self.node.publish_record(
+                &Content::Endpoints { node, endpoints },
+                &key_of_endpoints(node),
+                None,
+                now,
+            );
+        }
+    }
+}
+
+impl<'a> PeeringQueries<'a> {
+    /// The endpoints of the other members, each member's preferred one first. They are unverified claims.
+    pub fn endpoints(self) -> impl Iterator<Item = (NodeId, Endpoint)> + 'a {
+        let others = self.endpoint_owners().filter(move |node| *node != self.node.identity.node());
+        others.flat_map(move |node| self.endpoints_of(node).into_iter().map(move |endpoint| (node, endpoint)))
+    }
+
+    /// The DNS names to resolve now: those of the members that we need and do not reach. An isolated node needs any.
+    #[must_use]
+    pub fn names_of_missing_peers(self) -> Vec<(NodeId, HostPort)> {
+        let is_isolated = self.is_isolated();
+        let is_needed = |node: &NodeId| {
+            self.node.transport.peers.get(node).is_some_and(|peer| is_isolated || peer.is_missing())
+        };
+        let mut all = vec![];
+        for node in self.endpoint_owners().filter(is_needed).filter(|_| !self.node.membership.is_revoked()) {
+            let names = self.endpoints_of(node).into_iter().filter_map(|endpoint| match endpoint {
+                Endpoint::Name(name) => Some((node, name)),
+                Endpoint::Url(_) => None,
+            });
+            all.extend(names.take(MEMBER_NAMES_MAX));
+        }
+        all
+    }
+
+    /// A sentence if this node has a URL that it may not publish.
+    pub(crate) fn url_problem(self) -> Option<String> {
+        let has_url =
+            self.node.peering.own_endpoints.iter().flatten().any(|it| matches!(it, Endpoint::Url(_)));
+        let text = "Other machines do not learn this machine's `stream.url`, because it has joined without an invite: set it on an invited member instead.";
+        (has_url && self.node.membership.is_public()).then(|| text.to_owned())
+    }
+
+    /// The endpoints for an invite or a link: ours, then those of members that answer or relay enrolments. One of them
+    /// is a URL if there is any, because some networks allow nothing else.
+    pub(crate) fn invite_endpoints(self) -> Vec<Endpoint> {
+        let mut ranked = vec![];
+        for node in self.endpoint_owners() {
+            let Some(chain) = self.node.members().chain(&node).filter(|chain| may_admit(chain)) else {
+                continue;
+            };
+            let is_other = node != self.node.identity.node();
+            let is_absent = !self.node.transport.peers.get(&node).is_some_and(Peer::is_connected);
+            // Members take turns, so that one of them cannot fill the invite.
+            for (turn, endpoint) in self.endpoints_of(node).into_iter().enumerate() {
+                ranked.push(((is_other, is_absent, turn, chain.claims().precedence()), endpoint));
+            }
+        }
+        ranked.sort();
+        let first_url = ranked.iter().position(|(_, endpoint)| matches!(endpoint, Endpoint::Url(_)));
+        if let Some(position) = first_url.filter(|position| *position >= ENDPOINTS_MAX) {
+            ranked.swap(ENDPOINTS_MAX - 1, position);
+        }
+        ranked.into_iter().map(|(_, endpoint)| endpoint).take(ENDPOINTS_MAX).collect()
+    }
+
+    fn endpoint_owners(self) -> impl Iterator<Item = NodeId> + 'a {
+        owners(&self.node.directory, self.node.members())
+    }
+
+    fn endpoints_of(self, node: NodeId) -> Vec<Endpoint> {
+        published_by(node, &self.node.directory, self.node.members())
+    }
+}
+
+/// The URLs of all members, including ours. They are unverified claims.
+pub(crate) fn urls(directory: &Directory, members: &Members) -> Vec<(NodeId, StreamUrl)> {
+    let mut urls = vec![];
+    for node in owners(directory, members) {
+        for endpoint in published_by(node, directory, members) {
+            if let Endpoint::Url(url) = endpoint {
+                urls.push((node, url));
+            }
+        }
+    }
+    urls
+}
+
+/// The members that claim this URL.
+pub(crate) fn owners_of(url: &StreamUrl, directory: &Directory, members: &Members) -> Vec<NodeId> {
+    urls(directory, members).into_iter().filter(|(_, other)| other == url).map(|(node, _)| node).collect()
+}
+
+/// The members that have a record of endpoints.
+fn owners<'a>(directory: &'a Directory, members: &'a Members) -> impl Iterator<Item = NodeId> + 'a {
+    let owners = directory.registry().of_kind(Kind::Endpoints).map(|record| record.body().owner);
+    owners.filter(|node| members.credentials(node).is_some())
+}
+
+fn published_by(node: NodeId, directory: &Directory, members: &Members) -> Vec<Endpoint> {
+    let record = directory.registry().get(&key_of_endpoints(node));
+    match record.and_then(|record| record.content(&members.id()).ok()) {
+        Some(Content::Endpoints { endpoints, .. }) => endpoints,
+        _ => vec![],
+    }
+}
+
+fn key_of_endpoints(owner: NodeId) -> Key {
+    Key { kind: Kind::Endpoints, owner, name: String::new() }
+}

@@ -1,0 +1,68 @@
+//! Peers whose protocol revision cannot read our credential ([`wire::Chain::revision`]).
+//!
+//! They drop our initiations without an answer, so only their records tell us why. We do not dial them until they are
+//! upgraded, or until we have a credential that they can read.
+
+use crate::node::PeeringCommands;
+use crate::node::PeeringQueries;
+use crate::peer::Peer;
+use std::time::Instant;
+use wire::{Kind, Name, NodeId, Revision, Revisions};
+
+impl PeeringCommands<'_> {
+    pub(crate) fn review_older_peers(&mut self, now: Instant) {
+        let has_changed =
+            |peer: &&Peer| peer.is_too_old != self.node.peering().too_old_revisions(peer).is_some();
+        let changed: Vec<NodeId> =
+            self.node.transport.peers.values().filter(has_changed).map(|it| it.node).collect();
+        for node in changed {
+            self.review_older_peer(node, now);
+        }
+    }
+
+    /// Stops or resumes our handshakes with a peer.
+    pub(crate) fn review_older_peer(&mut self, node: NodeId, now: Instant) {
+        let Some(peer) = self.node.transport.peers.get(&node) else { return };
+        let revisions = self.node.peering().too_old_revisions(peer);
+        if peer.is_too_old != revisions.is_some()
+            && let Some(peer) = self.node.transport.peers.get_mut(&node)
+        {
+            peer.set_too_old(revisions, now);
+        }
+    }
+}
+
+impl PeeringQueries<'_> {
+    /// The invited members that are not known to support a revision, ordered by name.
+    #[must_use]
+    pub fn machines_before(self, revision: Revision) -> Vec<Name> {
+        let older = self
+            .node
+            .members()
+            .invited()
+            .filter(|claims| self.node.presence().revision_of(&claims.node) < Some(revision));
+        let mut names: Vec<Name> = older.map(|claims| claims.name.clone()).collect();
+        names.sort();
+        names
+    }
+
+    /// The revisions of a peer, if we know that none of them can read our credential.
+    fn too_old_revisions(self, peer: &Peer) -> Option<Revisions> {
+        let needed = self.node.members().own().revision();
+        if needed == Revision::FIRST || peer.is_connected() {
+            return None;
+        }
+        let highest = self.reported_revision(peer.node).max(peer.revisions.map(Revisions::highest))?;
+        Revisions::new(Revision::LOWEST, highest).filter(|_| highest < needed)
+    }
+
+    /// The highest revision of a node, according to its records.
+    fn reported_revision(self, node: NodeId) -> Option<Revision> {
+        if let Some(report) = self.node.access().held_report(node) {
+            return Revision::new(report.revision);
+        }
+        // Neither kind is stored, so an invited member with a link state has had the time to report.
+        let has_run = self.node.directory.registry().of_owner(Kind::LinkState, node).next().is_some();
+        (has_run && !self.node.members().is_public(&node)).then_some(Revision::OLDEST_SUPPORTED)
+    }
+}

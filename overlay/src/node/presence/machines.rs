@@ -1,0 +1,163 @@
+//! Describes all nodes and guests to people, and reports this machine's system to the network.
+
+use crate::node::PresenceCommands;
+use crate::node::PresenceQueries;
+use crate::node::{CommandError, Presence};
+use policy::files::guest_tags;
+use registry::ZoneGuest;
+use std::collections::BTreeMap;
+use std::net::Ipv6Addr;
+use std::time::Instant;
+use wire::record::{Content, Key, MachineReport};
+use wire::{Claims, Kind, Name, NodeId, Revision};
+
+/// A node or a guest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MachineView {
+    /// Its name.
+    pub name: Name,
+    /// Its IPv6 mesh address, which identifies it.
+    pub ipv6: Ipv6Addr,
+    /// Its tags.
+    pub tags: Vec<Name>,
+    /// Whether it is online.
+    pub presence: Presence,
+    /// The rest.
+    pub details: MachineDetails,
+}
+
+/// The details that only nodes have, or only guests.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MachineDetails {
+    /// A member.
+    Node {
+        /// The claims in its credential.
+        claims: Box<Claims>,
+        /// The admin that has signed them; `None` if the root key has.
+        signer: Option<Name>,
+        /// Its system and version. Public members and older versions do not report them.
+        report: Option<MachineReport>,
+        /// Whether it has proved that it holds the network's root key.
+        has_root_key: bool,
+        /// The highest protocol revision that it supports; `None` if unknown.
+        revision: Option<Revision>,
+        /// The guests that it hosts.
+        guests: Vec<Name>,
+    },
+    /// A WireGuard client.
+    Guest(ZoneGuest),
+}
+
+impl PresenceCommands<'_> {
+    /// Sets the system and version that this machine reports to the network.
+    pub fn handle_machine_report(&mut self, report: MachineReport, now: Instant) {
+        self.node.sightings.machine_report = Some(report);
+        self.report_machine(now);
+    }
+
+    /// Publishes our report if it has changed.
+    pub(crate) fn report_machine(&mut self, now: Instant) {
+        let node = self.node.identity.node();
+        let is_invited =
+            self.node.members().credentials(&node).is_some_and(|claims| !claims.roles.is_public());
+        let Some(report) = self.node.sightings.machine_report.clone().filter(|_| is_invited) else { return };
+        let root = self.node.members().network.root.clone();
+        let content = Content::MachineReport { node, report, has_root_key: root.is_some() };
+        if self.node.presence().held_machine_report(node).as_ref() != Some(&content) {
+            self.node.publish_record(&content, &key_of_machine_report(node), root.as_ref(), now);
+        }
+    }
+}
+
+impl PresenceQueries<'_> {
+    /// All members, including this one, and all guests, ordered by name.
+    #[must_use]
+    pub fn machines(self, now: Instant) -> Vec<MachineView> {
+        let presence = self.presence(now);
+        let view = |name: &Name, ipv6, tags, details| {
+            let presence = presence.get(&ipv6).copied().unwrap_or_default();
+            MachineView { name: name.clone(), ipv6, tags, presence, details }
+        };
+        let mut machines = vec![];
+        let mut hosted = BTreeMap::<NodeId, Vec<Name>>::new();
+        let files = self.node.access().policy().files.clone().unwrap_or_default();
+        for guest in self.node.naming().guests() {
+            hosted.entry(guest.host).or_default().push(guest.name.clone());
+            let tags = guest_tags(&files, &guest.name, &guest.addresses());
+            machines.push(view(&guest.name, guest.v6, tags, MachineDetails::Guest(guest.clone())));
+        }
+        for claims in self.node.members().iter() {
+            let details = self.node_details(claims, hosted.remove(&claims.node).unwrap_or_default(), now);
+            machines.push(view(&claims.name, claims.ipv6(), claims.tags.clone(), details));
+        }
+        machines.sort_by(|a, b| a.name.cmp(&b.name));
+        machines
+    }
+
+    /// The IPv6 mesh address of a node or guest; see [`Node::select`] and [`crate::HostQueries::select_guest`].
+    ///
+    /// # Errors
+    /// [`CommandError`] if no machine matches, or several do.
+    pub fn select_machine(self, selector: &str) -> Result<Ipv6Addr, CommandError> {
+        match self.node.membership.select_claims(selector, &self.node.naming) {
+            Err(CommandError::IsGuest(..)) => Ok(self.node.naming().select_guest(selector)?.v6),
+            claims => Ok(claims?.ipv6()),
+        }
+    }
+
+    /// The system and version that a member reports. Public members and older versions report none.
+    #[must_use]
+    pub fn machine_report_of(self, node: NodeId) -> Option<MachineReport> {
+        if node == self.node.identity.node() {
+            return self.node.sightings.machine_report.clone();
+        }
+        let Content::MachineReport { report, .. } = self.held_machine_report(node)? else { return None };
+        // After a downgrade, the last report stays behind.
+        (self.revision_of(&node) >= Some(Revision::SIXTH)).then_some(report)
+    }
+
+    /// Whether a node is known to hold the root key.
+    pub(crate) fn holds_root_key(self, node: &NodeId) -> bool {
+        self.node.membership.holds_root_key(*node, self.node.directory.registry())
+    }
+
+    /// The highest protocol revision that a node is known to support.
+    pub(crate) fn revision_of(self, node: &NodeId) -> Option<Revision> {
+        let reported = self
+            .node
+            .members()
+            .credentials(node)
+            .and_then(|claims| self.node.access().machine_policy(claims).revision);
+        // Unlike handshakes and policy reports, this record survives a restart.
+        let has_report = self.node.directory.registry().get(&key_of_machine_report(*node)).is_some();
+        reported.or(has_report.then(|| Kind::MachineReport.revision()))
+    }
+
+    fn node_details(self, claims: &Claims, guests: Vec<Name>, now: Instant) -> MachineDetails {
+        let node = claims.node;
+        let signer = self.node.members().chain(&node).and_then(wire::Chain::admin);
+        let mut claims = Box::new(claims.clone());
+        claims.former_name.take_if(|former| self.node.unix_s(now) >= former.until_s);
+        MachineDetails::Node {
+            claims,
+            signer: signer.map(|admin| self.node.name_of(&admin.node)),
+            report: self.machine_report_of(node),
+            has_root_key: self.holds_root_key(&node),
+            revision: self.revision_of(&node),
+            guests,
+        }
+    }
+
+    fn held_machine_report(self, node: NodeId) -> Option<Content> {
+        self.node
+            .directory
+            .registry()
+            .get(&key_of_machine_report(node))?
+            .content(&self.node.members().id())
+            .ok()
+    }
+}
+
+fn key_of_machine_report(owner: NodeId) -> Key {
+    Key { kind: Kind::MachineReport, owner, name: String::new() }
+}

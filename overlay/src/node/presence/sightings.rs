@@ -1,0 +1,264 @@
+//! Tells the network which machines have gone. Nothing is sent while nothing changes.
+//!
+//! ```text
+//! a peer closes its session, or stops answering ─▶ it stays away ─▶ we report its absence, unless another node has
+//! it returns, or was never gone ─▶ it publishes a later link state, which ends the absence on all nodes
+//! a guest of ours connects or goes ─▶ we report that
+//! ```
+//!
+//! This is the suspicion of SWIM (Das, Gupta, Motivala, DSN 2002), with the sequence of the link state as the
+//! incarnation number. Nodes of every revision publish link states, so it also works for older ones.
+
+use crate::limits::{
+    GUEST_ONLINE_TIME, LAST_SEEN_DELAY, LAST_SEEN_INTERVAL, OFFLINE_AFTER, REFUTATION_PAUSE,
+};
+use crate::node::PresenceCommands;
+use crate::node::PresenceQueries;
+use crate::state::{LastSeen, StateFile};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
+use std::time::{Duration, Instant};
+use wire::record::{Content, Key, PAGE_SIGHTINGS_MAX, SIGHTING_PAGES_MAX, Sighting};
+use wire::{Kind, NodeId, Record};
+
+/// What this node has observed of other machines.
+#[derive(Default)]
+pub(crate) struct Sightings {
+    /// When each machine was last online, in seconds since 1970, by its IPv6 mesh address. That identifies nodes and
+    /// guests alike, and stays the same when keys are replaced.
+    pub(crate) last_seen: BTreeMap<Ipv6Addr, u64>,
+    /// Peers that have just gone, and may return in a moment.
+    losses: BTreeMap<NodeId, Loss>,
+    /// The absences that have not ended, whoever reported them. They outlast the records of their reporters.
+    pub(crate) absences: BTreeMap<NodeId, Sighting>,
+    /// The absences that we have observed ourselves, each with the sequence of the node's link state. We report only
+    /// these. Otherwise a member could make all nodes publish, by withdrawing its reports again and again.
+    observed: BTreeMap<NodeId, u64>,
+    /// Our own guests, except those that have never connected.
+    pub(crate) guests: Vec<Sighting>,
+    /// Whether our records may be outdated.
+    pub(crate) needs_review: bool,
+    /// When we last answered the report that we are gone.
+    refuted: Option<Instant>,
+    /// The system and version of this machine; `None` until the caller has set them.
+    pub(super) machine_report: Option<wire::record::MachineReport>,
+}
+
+struct Loss {
+    at: Instant,
+    link_sequence: u64,
+}
+
+impl Sightings {
+    pub(crate) fn new(stored: &[LastSeen]) -> Self {
+        Self { last_seen: stored.iter().map(|seen| (seen.address, seen.unix_s)).collect(), ..Self::default() }
+    }
+}
+
+impl PresenceCommands<'_> {
+    /// Notes which guests are connected. `handshake_age` returns the age of the session with the guest at a position.
+    /// Call it every few seconds.
+    pub fn handle_guest_sessions(&mut self, handshake_age: impl Fn(u32) -> Option<Duration>, now: Instant) {
+        let unix_s = self.node.unix_s(now);
+        let mut guests = vec![];
+        for (position, guest) in self.node.naming().hosted_guests() {
+            let key = guest.key;
+            // A transient guest runs on this machine.
+            if guest.is_transient || handshake_age(position).is_some_and(|age| age < GUEST_ONLINE_TIME) {
+                self.note_seen(guest.v6, unix_s, now);
+                guests.push(Sighting::GuestOnline { key });
+            } else if let Some(&seen_s) = self.node.sightings.last_seen.get(&guest.v6) {
+                guests.push(Sighting::GuestGone { key, seen_s });
+            }
+        }
+        if guests != self.node.sightings.guests {
+            self.node.sightings.guests = guests;
+            self.node.sightings.needs_review = true;
+        }
+    }
+
+    /// Notes that a peer is online now.
+    pub(crate) fn handle_peer_seen(&mut self, node: &NodeId, now: Instant) {
+        self.node.sightings.losses.remove(node);
+        let claims = self.node.members().credentials(node).filter(|_| self.node.members().is_listed(node));
+        if let Some(address) = claims.map(wire::Claims::ipv6) {
+            self.note_seen(address, self.node.unix_s(now), now);
+        }
+    }
+
+    /// Notes that a peer has closed its session, or no longer answers.
+    pub(crate) fn handle_peer_gone(&mut self, node: NodeId, now: Instant) {
+        if self.node.members().is_listed(&node) {
+            self.node
+                .sightings
+                .losses
+                .insert(node, Loss { at: now, link_sequence: self.node.presence().link_sequence(node) });
+            self.node.files.write_by(StateFile::LastSeen, now + LAST_SEEN_DELAY);
+        }
+    }
+
+    /// Removes a node that is no longer a member from our records and from the state file.
+    pub(crate) fn forget_sightings(&mut self, node: &NodeId, now: Instant) {
+        self.node.sightings.losses.remove(node);
+        self.node.sightings.needs_review = true;
+        self.node.files.write_by(StateFile::LastSeen, now + LAST_SEEN_DELAY);
+    }
+
+    fn note_seen(&mut self, address: Ipv6Addr, unix_s: u64, now: Instant) {
+        let is_first = self.node.sightings.last_seen.insert(address, unix_s).is_none();
+        self.node
+            .files
+            .write_by(StateFile::LastSeen, now + if is_first { LAST_SEEN_DELAY } else { LAST_SEEN_INTERVAL });
+    }
+
+    /// Does the regular upkeep.
+    pub(crate) fn review_sightings(&mut self, now: Instant) {
+        let answering = self.node.transport.peers.connected().filter(|peer| !peer.paths.is_overdue());
+        for node in answering.map(|peer| peer.node).collect::<Vec<_>>() {
+            self.handle_peer_seen(&node, now);
+        }
+        self.confirm_losses(now);
+        if !std::mem::take(&mut self.node.sightings.needs_review) {
+            return;
+        }
+        let reported = self.node.presence().reported_sightings();
+        let known =
+            self.node.sightings.absences.values().chain(reported.iter().map(|(_, sighting)| sighting));
+        let absences: BTreeMap<NodeId, Sighting> = known
+            .filter_map(|sighting| Some((self.node.presence().absent_node(sighting)?, *sighting)))
+            .collect();
+        self.node.sightings.observed.retain(|node, _| absences.contains_key(node));
+        self.node.sightings.absences = absences;
+        if self.node.sightings.absences.remove(&self.node.identity.node()).is_some() {
+            self.refute_absence(now);
+        }
+        if !self.node.membership.is_revoked() && !self.node.membership.is_public() {
+            self.publish_sightings(&reported, now);
+            self.report_machine(now);
+        }
+    }
+
+    /// Turns the losses of peers that have stayed away into absences.
+    fn confirm_losses(&mut self, now: Instant) {
+        let due: Vec<_> =
+            self.node.sightings.losses.extract_if(.., |_, loss| now >= loss.at + OFFLINE_AFTER).collect();
+        for (node, loss) in due {
+            let link_sequence = self.node.presence().link_sequence(node);
+            // The upper half of a sequence counts the starts of its node.
+            let has_restarted = link_sequence >> u32::BITS != loss.link_sequence >> u32::BITS;
+            let address = self.node.members().credentials(&node).map(wire::Claims::ipv6);
+            let Some(&seen_s) = address.and_then(|address| self.node.sightings.last_seen.get(&address))
+            else {
+                continue;
+            };
+            // If all peers are gone, it is probably this machine that has lost its connection.
+            if !has_restarted && !self.node.transport.peers.is_alone() {
+                self.node.sightings.absences.insert(node, Sighting::NodeGone { node, seen_s, link_sequence });
+                self.node.sightings.observed.insert(node, link_sequence);
+                self.node.sightings.needs_review = true;
+            }
+        }
+    }
+
+    /// Publishes our link state again, because a member has reported that we are gone.
+    fn refute_absence(&mut self, now: Instant) {
+        if self.node.sightings.refuted.is_some_and(|at| now < at + REFUTATION_PAUSE) {
+            self.node.sightings.needs_review = true;
+            return;
+        }
+        self.node.sightings.refuted = Some(now);
+        let key = key_of_link_state(self.node.identity.node());
+        let held =
+            self.node.directory.registry().get(&key).map(|record| record.content(&self.node.members().id()));
+        if let Some(Ok(content)) = held {
+            self.node.publish_record(&content, &key, None, now);
+        }
+    }
+
+    /// Publishes our sightings if a guest has changed, or if no record contains an absence. Absences that have ended do
+    /// no harm, so they stay in our records until then, or until their node has disappeared.
+    fn publish_sightings(&mut self, reported: &[(NodeId, Sighting)], now: Instant) {
+        let own = self.node.identity.node();
+        let (ours, others): (Vec<_>, Vec<_>) = reported.iter().copied().partition(|(by, _)| *by == own);
+        let absent_in = |sightings: &[(NodeId, Sighting)]| -> BTreeSet<NodeId> {
+            sightings.iter().filter_map(|(_, sighting)| self.node.presence().absent_node(sighting)).collect()
+        };
+        let by_us = absent_in(&ours);
+        let by_others = absent_in(&others);
+        let is_observed = |node: &NodeId| {
+            self.node.sightings.observed.get(node) == Some(&self.node.presence().link_sequence(*node))
+        };
+        let is_unreported =
+            |node: &NodeId| is_observed(node) && !by_us.contains(node) && !by_others.contains(node);
+        let is_of_guest = |sighting: &&Sighting| !matches!(sighting, Sighting::NodeGone { .. });
+        let guests = ours.iter().map(|(_, sighting)| sighting).filter(is_of_guest);
+        let has_disappeared = |(_, sighting): &(NodeId, Sighting)| match sighting {
+            Sighting::NodeGone { node, .. } => self.node.members().chain(node).is_none(),
+            Sighting::GuestOnline { .. } | Sighting::GuestGone { .. } => false,
+        };
+        if guests.eq(&self.node.sightings.guests)
+            && !ours.iter().any(has_disappeared)
+            && !self.node.sightings.absences.keys().any(is_unreported)
+        {
+            return;
+        }
+        let absences = self.node.sightings.absences.iter();
+        let absences = absences.filter(|(node, _)| by_us.contains(*node) || is_unreported(node));
+        let all: Vec<Sighting> =
+            self.node.sightings.guests.iter().chain(absences.map(|(_, it)| it)).copied().collect();
+        let mut pages = all.chunks(PAGE_SIGHTINGS_MAX);
+        for page in 0..SIGHTING_PAGES_MAX {
+            let key = Key { kind: Kind::Sightings, owner: own, name: page.to_string() };
+            let sightings = pages.next().unwrap_or_default().to_vec();
+            let held = self
+                .node
+                .directory
+                .registry()
+                .get(&key)
+                .map(|record| self.node.presence().sightings_in(record));
+            if held.unwrap_or_default() != sightings {
+                self.node.publish_record(&Content::Sightings { node: own, page, sightings }, &key, None, now);
+            }
+        }
+    }
+}
+
+impl PresenceQueries<'_> {
+    /// The sightings in all records, each with its reporter, in the order of their pages.
+    pub(crate) fn reported_sightings(self) -> Vec<(NodeId, Sighting)> {
+        let mut records: Vec<&Record> = self.node.directory.registry().of_kind(Kind::Sightings).collect();
+        records.sort_by_key(|record| record.body().name.len());
+        let with_reporter = |record: &Record| {
+            let reporter = record.body().owner;
+            self.sightings_in(record).into_iter().map(move |sighting| (reporter, sighting))
+        };
+        records.into_iter().flat_map(with_reporter).collect()
+    }
+
+    fn sightings_in(self, record: &Record) -> Vec<Sighting> {
+        let Ok(Content::Sightings { sightings, .. }) = record.content(&self.node.members().id()) else {
+            return vec![];
+        };
+        sightings
+    }
+
+    /// The member whose absence a sighting reports, unless it has returned since. A node without a link state needs no
+    /// report: it has not been online since the nodes that are running now were started.
+    pub(crate) fn absent_node(self, sighting: &Sighting) -> Option<NodeId> {
+        let Sighting::NodeGone { node, link_sequence, .. } = *sighting else { return None };
+        (link_sequence != 0 && link_sequence == self.link_sequence(node)).then_some(node)
+    }
+
+    /// The sequence of a node's link state; 0 if we hold none.
+    fn link_sequence(self, node: NodeId) -> u64 {
+        self.node
+            .directory
+            .registry()
+            .get(&key_of_link_state(node))
+            .map_or(0, |record| record.body().sequence)
+    }
+}
+
+fn key_of_link_state(owner: NodeId) -> Key {
+    Key { kind: Kind::LinkState, owner, name: String::new() }
+}

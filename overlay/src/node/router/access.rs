@@ -1,0 +1,95 @@
+//! Connects access with the other components.
+
+use crate::node::access::{Placement, add_service};
+use crate::node::{Node, Output};
+use crate::state::StateFile;
+use crate::tables::Tables;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+use wire::NodeId;
+use wire::icmp::Unreachable;
+
+impl Node {
+    /// Applies new policy records, and does what is due.
+    pub(in crate::node) fn run_access(&mut self, now: Instant) {
+        let was_broadcast_on = self.broadcast().is_broadcast_on();
+        let has_changed =
+            self.access.handle_records(self.directory.registry(), self.membership.members(), now);
+        if has_changed {
+            self.tables.outdate();
+            self.access_mut().report_policy(now);
+            if let Some(files) = self.access().policy().files.as_ref().filter(|_| self.members().is_open()) {
+                self.membership.handle_settings(crate::open::Settings::read(files));
+                self.peering.connections.handle_change(now);
+            }
+        }
+        if self.broadcast().is_broadcast_on() != was_broadcast_on {
+            self.naming.outdate_routes();
+        }
+        self.membership.handle_provisional_setting(self.allows_provisional().ok());
+        // The revocation of an admin can lower the number without changing the rules.
+        if has_changed || self.access.required() < self.members().network.policy_number {
+            self.store_policy_number(now);
+        }
+        if self.access.handle_timeout(now) {
+            self.transport.peers.values().for_each(|peer| peer.shared.rejections.store(0, Relaxed));
+        }
+    }
+
+    fn store_policy_number(&mut self, now: Instant) {
+        let is_lower = self.access.required() < self.members().network.policy_number;
+        // A member that took the name of a name server, a record or an alias's target would receive its traffic.
+        let mut names = self.access().policy().document.node_names();
+        names.extend(self.access().policy().dns.machines().cloned());
+        names.extend(self.access().policy().dns.reserved_names());
+        names.extend(self.access().policy().dns.alias_targets());
+        if self.membership.handle_policy(self.access.required(), names) {
+            // In this order, so that a crash does not leave us waiting for a version that is not on disk.
+            let mut files = [StateFile::Records, StateFile::Network];
+            if is_lower {
+                files.reverse();
+            }
+            for file in files {
+                self.write_file(file, now);
+            }
+        }
+    }
+
+    /// Adds the filters to a new snapshot.
+    pub(in crate::node) fn add_filters(&mut self, tables: &mut Tables) {
+        let own = self.identity.node();
+        let has_etcd = self.naming.hosts_etcd();
+        if has_etcd {
+            self.access.handle_workload();
+        }
+        if self.access.needs_inventory() {
+            let mut inventory = self.access().inventory();
+            let document = &self.access().policy().document;
+            let zone = self.naming.zone();
+            let all = document.names_all_services().then(|| zone.services.keys()).into_iter().flatten();
+            document.services().chain(all).for_each(|name| add_service(&mut inventory, zone, name));
+            let exit = self.naming().exit().map_or(own, |exit| exit.node);
+            let routers = self.members().routers();
+            self.access
+                .handle_inventory(Placement { inventory, own, exit, routers, has_etcd }, &mut self.random);
+            self.naming_mut().reserve_names();
+        }
+        let peers = &self.transport.peers;
+        self.access.handle_sessions(|| {
+            tables.sessions.iter().flatten().filter_map(|it| peers.at(it.peer)).collect()
+        });
+        tables.local_filter = self.access.filter_for(&own);
+        for (row, node) in tables.peers.iter_mut().zip(peers.positions()) {
+            if let (Some(row), Some(node)) = (row, node) {
+                row.filter = self.access.filter_for(node);
+            }
+        }
+    }
+
+    /// Answers a packet that the filter has rejected.
+    pub(in crate::node) fn answer_rejected(&mut self, sender: &NodeId, packet: Vec<u8>, now: Instant) {
+        if self.access.handle_rejection(sender, &packet, now) {
+            self.outputs.push_back(Output::Unreachable { packet, reason: Unreachable::AdminProhibited });
+        }
+    }
+}

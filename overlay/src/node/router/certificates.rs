@@ -1,0 +1,90 @@
+//! Connects certificates with the other components: provides its context, and carries out its outputs.
+
+use crate::drops::DropReason;
+use crate::node::certificates::{Certificates, CertificatesOutput, Context};
+use crate::node::{Event, Node, Output};
+use crate::state::StateFile;
+use crate::x509::DAY_S;
+use std::time::Instant;
+use wire::certificate::CertificateMessage;
+use wire::control::Message;
+use wire::{NodeId, ShardKey};
+
+impl Node {
+    /// Starts a round of requests, because an admin has connected, or this node's services or credential have changed.
+    pub(in crate::node) fn review_certificates(&mut self, now: Instant) {
+        if let Some(certificates) = &mut self.certificates {
+            certificates.restart(now);
+        }
+    }
+
+    pub(in crate::node) fn run_certificates(&mut self, now: Instant) {
+        if self.certificates.as_ref().is_some_and(|certificates| now >= certificates.next_round) {
+            self.with_certificates(|certificates, context| certificates.handle_timeout(context, now), now);
+        }
+    }
+
+    pub(in crate::node) fn consume_certificate(
+        &mut self,
+        node: NodeId,
+        message: CertificateMessage,
+        now: Instant,
+    ) {
+        let is_accepted =
+            self.with_certificates(|it, context| it.handle_message(node, message, context, now), now);
+        if is_accepted == Some(false) {
+            self.drops.count(DropReason::Control);
+        }
+    }
+
+    /// Passes an input to certificates, and carries out its outputs.
+    pub(in crate::node) fn with_certificates<T>(
+        &mut self,
+        input: impl FnOnce(&mut Certificates, &Context<'_>) -> T,
+        now: Instant,
+    ) -> Option<T> {
+        let mut certificates = self.certificates.take()?;
+        let result = self.read_context(|context| input(&mut certificates, context), now);
+        let outputs = std::mem::take(&mut certificates.outputs);
+        self.certificates = Some(certificates);
+        for output in outputs {
+            self.route_certificates(output, now);
+        }
+        Some(result)
+    }
+
+    pub(in crate::node) fn read_context<T>(&self, read: impl FnOnce(&Context<'_>) -> T, now: Instant) -> T {
+        read(&Context {
+            members: self.members(),
+            is_revoked: self.membership.is_revoked(),
+            naming: &self.naming,
+            peers: &self.transport.peers,
+            known: self.directory.known_part(),
+            was_asked: &|name| self.directory.was_asked(name, now),
+            today: self.today(now),
+        })
+    }
+
+    fn route_certificates(&mut self, output: CertificatesOutput, now: Instant) {
+        match output {
+            CertificatesOutput::Send(to, message) => self.send(&to, &Message::Certificate(message), now),
+            CertificatesOutput::NeedSession(node) => self.transport.peers.need_session(&node, now),
+            CertificatesOutput::Signed(node, name) => self.log_certificate(node, &name, now),
+            CertificatesOutput::LookUp(name) => {
+                if !self.directory.known_part().covers(ShardKey::of_name(name.as_str())) {
+                    self.directory_mut().find(&name, now);
+                }
+            }
+            CertificatesOutput::Write => self.files.write_by(StateFile::Certificates, now),
+            CertificatesOutput::Certified(name) => {
+                self.outputs.push_back(Output::Event(Event::Certified(name)))
+            }
+        }
+    }
+
+    /// The network time, in days since 1970.
+    pub(in crate::node) fn today(&self, now: Instant) -> u32 {
+        // No certificate begins after day 65535, so later days need not be told apart.
+        u16::try_from(self.unix_s(now) / DAY_S).unwrap_or(u16::MAX).into()
+    }
+}

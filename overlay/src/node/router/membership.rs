@@ -1,0 +1,221 @@
+//! Connects membership with the other components: provides its context, and carries out its outputs.
+
+use crate::drops::DropReason;
+use crate::limits::{ENROLMENT_LIFE, PERSIST_DELAY};
+use crate::log::Verb;
+use crate::members::Members;
+use crate::node::membership::{Context, Membership, MembershipOutput};
+use crate::node::{Event, Node, Output};
+use crate::state::StateFile;
+use nat::Remote;
+use std::time::Instant;
+use wire::datagram::Enrolment;
+use wire::record::Content;
+use wire::{Candidate, Chain, Name, NodeId, NoisePublicKey};
+
+impl Node {
+    /// Passes an input to membership, and carries out its outputs.
+    pub(in crate::node) fn with_membership<T>(
+        &mut self,
+        input: impl FnOnce(&mut Membership, &mut Context<'_>) -> T,
+        now: Instant,
+    ) -> T {
+        let mut context = Context {
+            identity: &self.identity,
+            registry: self.directory.registry(),
+            naming: &self.naming,
+            peers: &self.transport.peers,
+            topology: self.peering.link_states.topology(),
+            candidates: &self.peering.reachability().advertised,
+            limiter: &self.peering.responder.limiter,
+            unix_s: self.clock.unix_s(now),
+            system_s: self.clock.system_s(now),
+            random: &mut self.random,
+        };
+        let result = input(&mut self.membership, &mut context);
+        // An output can lead to another input. Its outputs come before the remaining ones.
+        let outputs: Vec<_> = std::iter::from_fn(|| self.membership.poll_output()).collect();
+        for output in outputs {
+            self.route_membership(output, now);
+        }
+        result
+    }
+
+    fn route_membership(&mut self, output: MembershipOutput, now: Instant) {
+        match output {
+            MembershipOutput::Send { to, message } => self.send(&to, &message, now),
+            MembershipOutput::SendSecret { to, message } => {
+                self.with_peering(|_, context| context.transport.send_secret(&to, &message), now);
+            }
+            MembershipOutput::Transmit { remote, bytes } => {
+                self.with_peering(|_, context| context.transport.transmit(remote, bytes), now);
+            }
+            MembershipOutput::NeedSession(node) => {
+                self.transport.peers.need_session(&node, now);
+            }
+            MembershipOutput::Publish { content, key, with_root } => {
+                self.publish_and_log(&content, &key, with_root, now);
+            }
+            MembershipOutput::Put { content, sequence } => {
+                if matches!(*content, Content::Epoch { .. }) {
+                    self.log_action(Verb::rotated_network_key(sequence), now);
+                }
+                self.with_directory(
+                    |directory, context| directory.put(*content, sequence, context, now),
+                    now,
+                );
+            }
+            MembershipOutput::SendRecord { to, record } => {
+                self.with_directory(|directory, _| directory.send_record(&to, &record, None), now);
+            }
+            MembershipOutput::Write(file) => self.write_file(file, now),
+            MembershipOutput::WriteBy(file, at) => self.files.write_by(file, at),
+            MembershipOutput::LeaseRenewed => self.handle_new_lease(now),
+            MembershipOutput::WriteFirst { file, bytes } => {
+                let ticket = self.persist(file, bytes);
+                self.membership.handle_ticket(file, ticket);
+            }
+            MembershipOutput::WriteRecordsFirst => {
+                let ticket = self.persist(StateFile::Records, self.directory.encoded_records());
+                self.membership.handle_ticket(StateFile::Records, ticket);
+            }
+            MembershipOutput::Forget(keys) => {
+                keys.iter().for_each(|key| self.directory.forget(key));
+                self.files.write_by(StateFile::Records, now + PERSIST_DELAY);
+            }
+            MembershipOutput::SuspensionsChanged => self.handle_suspensions(now),
+            MembershipOutput::Admitted { node, noise_key, candidate } => {
+                self.welcome(node, noise_key, candidate, now);
+            }
+            MembershipOutput::TakeOver(admin) => self.take_over_records(admin, now),
+            MembershipOutput::InvitesChanged => self.tables.outdate(),
+            MembershipOutput::RoutesChanged => self.naming.outdate_routes(),
+            MembershipOutput::SecretsChanged => {
+                self.with_peering(|peering, context| peering.handle_secrets(context), now);
+            }
+            MembershipOutput::RevocationChanged => self.handle_revocation_change(now),
+            MembershipOutput::Addresses(addresses) => self.outputs.push_back(Output::Addresses(addresses)),
+            MembershipOutput::CredentialChanged => {
+                self.with_naming(|naming, context| naming.handle_own_credential(context), now);
+                self.with_directory(|directory, context| directory.reveal_own_records(context, now), now);
+                self.peering_mut().review_older_peers(now);
+                // We may have become an admin, which attests names.
+                self.with_naming(|naming, context| naming.names_changed(context, now), now);
+                self.review_certificates(now);
+            }
+            MembershipOutput::RenewalChecked { is_admin } => self.review(is_admin, now),
+            MembershipOutput::Continue(step) => {
+                self.with_membership(|membership, context| membership.handle_step(step, context, now), now);
+            }
+            MembershipOutput::Log(action) => self.log_action(action, now),
+            MembershipOutput::Event(event) => self.outputs.push_back(Output::Event(event)),
+            MembershipOutput::Dropped(reason) => self.drops.count(reason),
+        }
+    }
+
+    /// Does the regular upkeep of the other components.
+    fn review(&mut self, is_admin: bool, now: Instant) {
+        self.clock_mut().review_clock(now);
+        self.access_mut().report_policy(now);
+        self.peering_mut().review_older_peers(now);
+        self.presence_mut().review_sightings(now);
+        self.with_membership(|membership, context| membership.review_void_revocations(context), now);
+        self.naming.find_exhausted_budgets(now);
+        self.review_open_network(now);
+        self.review_ephemerals(now);
+        if is_admin {
+            self.review_log(now);
+            self.with_naming(|naming, context| naming.refresh_guest_hosts(context, now), now);
+        }
+    }
+
+    /// Adds a machine that was admitted to the peers.
+    fn welcome(
+        &mut self,
+        node: NodeId,
+        noise_key: NoisePublicKey,
+        candidate: Option<Candidate>,
+        now: Instant,
+    ) {
+        let is_dialled = self.with_peering(
+            |peering, context| peering.roster.handle_admitted(node, noise_key, candidate, context, now),
+            now,
+        );
+        self.assign_pools(now);
+        if is_dialled {
+            // Write this now, so that we can dial the new node even after a crash.
+            self.files.write_by(StateFile::Contacts, now);
+        }
+    }
+
+    /// Drops our peers after we were revoked, or connects again after we were reinstated.
+    fn handle_revocation_change(&mut self, now: Instant) {
+        if self.membership.is_revoked() {
+            let peers = self.transport.peers.keys().copied();
+            let lost: Vec<NodeId> = peers.filter(|node| !self.membership.may_be_peer(node)).collect();
+            for node in lost {
+                self.with_peering(|peering, context| peering.forget_peer(&node, context.transport, now), now);
+            }
+            self.outputs.push_back(Output::Event(Event::SelfRevoked));
+        } else {
+            self.outputs.push_back(Output::Event(Event::SelfReinstated));
+            self.announce(now);
+            self.refresh_peers(now);
+        }
+        self.naming.outdate_routes();
+        self.outputs.push_back(Output::Guests(self.naming().hosted_guests()));
+        self.write_file(StateFile::Records, now);
+    }
+
+    /// Publishes credentials and revocations again that belong to used invites, if they were lost in a restart.
+    pub(in crate::node) fn restore_issued(&mut self, now: Instant) {
+        for chain in self.membership.issued_chains() {
+            self.with_membership(|membership, _| membership.restore_issued(chain), now);
+        }
+        self.with_membership(|membership, context| membership.restore_facts(context), now);
+        for node in self.membership.replaced_nodes() {
+            self.with_membership(|membership, context| membership.revoke_replaced(node, context), now);
+        }
+    }
+
+    /// Handles an enrolment datagram that a worker has admitted.
+    pub(in crate::node) fn consume_enrolment(
+        &mut self,
+        message: &Enrolment<'_>,
+        remote: Remote,
+        now: Instant,
+    ) {
+        let outcome = self.with_membership(
+            |membership, context| membership.handle_enrolment(message, remote, context, now),
+            now,
+        );
+        match outcome {
+            Some(()) => self.peering.streams.keep(remote, now + ENROLMENT_LIFE),
+            None => self.drops.count(DropReason::Enrolment),
+        }
+    }
+
+    pub(in crate::node) fn announce(&mut self, now: Instant) {
+        self.with_membership(|membership, context| membership.announce(context, now), now);
+    }
+
+    /// Stores a verified credential from a handshake or a record.
+    pub(in crate::node) fn learn_chain(&mut self, chain: Chain) {
+        let node = chain.claims().node;
+        let may_return = chain.claims().roles.is_ephemeral && self.members().chain(&node).is_none();
+        if self.membership.handle_credential(chain) {
+            self.naming.outdate_routes();
+        }
+        if may_return {
+            self.recall_reissues(node);
+        }
+    }
+
+    pub(in crate::node) fn members(&self) -> &Members {
+        self.membership.members()
+    }
+
+    pub(in crate::node) fn name_of(&self, node: &NodeId) -> Name {
+        self.members().name_of(node)
+    }
+}

@@ -1,0 +1,112 @@
+//! Connects naming with the other components: provides its context, carries out its outputs, and forwards
+//! their queries about names.
+
+use crate::node::directory::Directory;
+use crate::node::membership::Membership;
+use crate::node::naming::{Context, Naming, NamingInputs, NamingOutput};
+use crate::node::peering::Peering;
+use crate::node::{Node, Output};
+use crate::peers::Peers;
+use registry::Ownership;
+use std::time::Instant;
+use wire::Name;
+
+impl<'a> Context<'a> {
+    pub(in crate::node) fn new(
+        membership: &'a Membership,
+        directory: &'a Directory,
+        peering: &'a Peering,
+        peers: &'a Peers,
+    ) -> Self {
+        Self {
+            members: membership.members(),
+            is_revoked: membership.is_revoked(),
+            invites: membership.invites(),
+            registry: directory.registry(),
+            peers,
+            topology: peering.link_states.topology(),
+            is_ipv4_only: peering.reachability().is_ipv4_only,
+        }
+    }
+}
+
+impl Node {
+    /// Naming's view of the other components.
+    pub(in crate::node) fn naming_context(&self) -> Context<'_> {
+        Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers)
+    }
+
+    /// Calls naming, and carries out its outputs at once.
+    pub(in crate::node) fn with_naming<T>(
+        &mut self,
+        call: impl FnOnce(&mut Naming, Context<'_>) -> T,
+        now: Instant,
+    ) -> T {
+        let context = Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
+        let result = call(&mut self.naming, context);
+        self.route_naming(now);
+        result
+    }
+
+    /// Does the work of naming that is due, step by step.
+    pub(in crate::node) fn run_naming(&mut self, now: Instant) {
+        let mut is_due = self.naming.deadline().is_some_and(|(at, _)| now >= at);
+        while is_due {
+            let facts = NamingInputs {
+                unix_s: self.unix_s(now),
+                known: self.directory.known_part(),
+                was_asked: &|name| self.directory.was_asked(name, now),
+                has_agreement: &|| self.directory.has_agreement(),
+            };
+            let context =
+                Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
+            is_due = self.naming.handle_timeout(context, facts, &mut self.random, now);
+            self.route_naming(now);
+        }
+    }
+
+    /// Carries out the outputs of naming.
+    fn route_naming(&mut self, now: Instant) {
+        // An output can lead to other ones, which must be carried out before the rest of these.
+        let outputs: Vec<NamingOutput> = std::iter::from_fn(|| self.naming.poll_output()).collect();
+        for output in outputs {
+            match output {
+                NamingOutput::Publish { content, key, ttl_s, labels } if key.kind.can_be_withdrawn() => {
+                    self.publish_lease(&content, &key, ttl_s, labels, now);
+                }
+                NamingOutput::Publish { content, key, .. } => self.publish_record(&content, &key, None, now),
+                NamingOutput::Withdraw(key) => {
+                    self.with_directory(|directory, context| directory.withdraw(&key, context, now), now);
+                }
+                NamingOutput::LookUp(name) => {
+                    self.with_directory(
+                        |directory, context| directory.query_own_name(&name, context, now),
+                        now,
+                    );
+                }
+                NamingOutput::NeedSession(node) => self.transport.peers.need_session(&node, now),
+                NamingOutput::Reissue(claims) => {
+                    // Only the root key can sign an admin's credential. Without it, we leave this to the founder.
+                    let _ = self.with_membership(
+                        |membership, context| membership.reissue_unasked(*claims, context),
+                        now,
+                    );
+                }
+                NamingOutput::Zone(zone) => {
+                    self.outputs_for_programs.push_back(Output::Zone(zone));
+                    self.access.outdate_inventory();
+                    // Members, their names or our shard may have changed.
+                    self.directory.app_records_changed(now);
+                }
+                NamingOutput::Guests(guests) => self.outputs.push_back(Output::Guests(guests)),
+                NamingOutput::Write(file) => self.write_file(file, now),
+                NamingOutput::Event(event) => self.outputs.push_back(Output::Event(event)),
+            }
+        }
+    }
+
+    /// The owner of a name among services and guests.
+    pub(in crate::node) fn ownership(&self, name: &Name) -> Option<Ownership<'_>> {
+        self.naming.ownership(name, self.members())
+    }
+}

@@ -1,0 +1,403 @@
+//! Diagnosis for the user: how a peer is reached, which NATs and firewalls are in between, and why a path is not
+//! direct.
+//!
+//! This module only reads. It must never change a Node or make decisions, and it must report unknown facts as unknown:
+//! a wrong diagnosis costs the user a night.
+
+mod advice;
+
+pub use advice::describe_nat;
+
+use crate::limits::STREAM_PORT;
+use crate::node::StatusQueries;
+use crate::node::peering::endpoints;
+use crate::node::{ShapingState, ShapingView};
+use crate::peer::{ConnectState, Peer, PeerState};
+use advice::{Side, Situation, advise, reason};
+use nat::{Diversion, PunchResult, Remote};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+use wire::{Candidate, Name, NatProfile, NodeId, Revision};
+
+/// How packets travel to a peer.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum PathView {
+    /// Directly to the peer.
+    Direct {
+        /// The peer's address.
+        remote: Remote,
+    },
+    /// Through hops.
+    Via {
+        /// All hops, in the order in which packets pass them.
+        hops: Vec<(NodeId, Name)>,
+        /// Whether there is a session over this circuit.
+        is_established: bool,
+    },
+    /// There is no path.
+    #[default]
+    None,
+}
+
+/// Whether a protocol reaches other nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Reach {
+    /// Not known yet.
+    #[default]
+    Unknown,
+    /// It reaches them.
+    Works,
+    /// It was tried and failed.
+    Blocked,
+}
+
+/// The NAT, addresses and connectivity of this node, as far as the Node knows them.
+#[derive(Debug, Clone, Default)]
+pub struct Netcheck {
+    /// The NAT or firewall in front of us.
+    pub profile: NatProfile,
+    /// The addresses that other nodes see us at.
+    pub observed: Vec<Observed>,
+    /// Public addresses of ours that enough observers agree on.
+    pub reflexive: Vec<Candidate>,
+    /// Addresses that we advertise.
+    pub candidates: Vec<Candidate>,
+    /// Whether UDP reaches other nodes.
+    pub udp: Reach,
+    /// Whether TCP reaches other nodes.
+    pub tcp: Reach,
+    /// IPv6 beyond our own network.
+    pub ipv6: Ipv6View,
+    /// The anchors that we are connected to.
+    pub anchors: Vec<AnchorView>,
+    /// Whether we are an anchor.
+    pub is_anchor: bool,
+    /// Beacons received from members on the local network; `None` if this node does not listen for them.
+    pub beacons: Option<u64>,
+    /// Interval of the keepalives; `None` until the lifetime of NAT mappings is known.
+    pub keepalive: Option<Duration>,
+    /// The members that accept streams with TLS on port 443, including ourselves.
+    pub web_members: Vec<Name>,
+}
+
+/// Our address as seen by another node or server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Observed {
+    /// The address that it saw.
+    pub address: SocketAddr,
+    /// Name of the node or server.
+    pub by: String,
+}
+
+/// IPv6 beyond our own network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Ipv6View {
+    /// Whether we have a global address.
+    pub has_address: bool,
+    /// Whether it reaches other nodes.
+    pub reach: Reach,
+}
+
+/// An anchor that we are connected to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AnchorView {
+    /// Its id.
+    pub node: NodeId,
+    /// Its name.
+    pub name: Name,
+    /// The address at which we reach it.
+    pub remote: Remote,
+    /// Round trip to it.
+    pub round_trip: Option<Duration>,
+}
+
+/// State of the port mapping on the router. Only the daemon knows it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum PortMappingView {
+    /// Not known.
+    #[default]
+    Unknown,
+    /// Port mapping is disabled.
+    Off,
+    /// Waiting for routers to answer.
+    Asking,
+    /// A router forwards a port to us.
+    Mapped {
+        /// Protocol of the mapping: `UPnP`, `PCP` or `NAT-PMP`.
+        protocol: &'static str,
+        /// Address and port on the router.
+        external: SocketAddr,
+    },
+    /// No router has mapped a port.
+    Failed {
+        /// The reason, as text.
+        why: String,
+    },
+}
+
+/// State of the DHT. Only the daemon knows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct DhtView {
+    /// Whether the DHT is enabled.
+    pub is_enabled: bool,
+    /// Number of known DHT nodes.
+    pub nodes: u32,
+    /// Whether the DHT has answered.
+    pub is_bootstrapped: bool,
+    /// Time since we last published our address record.
+    pub last_published: Option<Duration>,
+}
+
+/// Explains how a peer is reached.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Why {
+    /// Its id.
+    pub node: NodeId,
+    /// Its name.
+    pub name: Name,
+    /// The NAT or firewall in front of us.
+    pub ours: NatProfile,
+    /// The NAT or firewall in front of the peer; `None` until the peer has reported it.
+    pub theirs: Option<NatProfile>,
+    /// The current path.
+    pub path: PathView,
+    /// Round trip of that path.
+    pub round_trip: Option<Duration>,
+    /// Probes of that path that were not answered, per thousand.
+    pub loss_per_mille: Option<u16>,
+    /// MTU of that path, in bytes.
+    pub mtu: Option<u16>,
+    /// The choice of that path, and the shaping of the packets on it.
+    pub shaping: ShapingView,
+    /// Attempts to reach the peer directly, latest first.
+    pub attempts: Vec<WhyAttempt>,
+    /// Time until the next attempt.
+    pub next_try: Option<Duration>,
+    /// Why the path is as it is: one sentence without a full stop.
+    pub reason: String,
+    /// Ways to get a direct path, one per sentence. Each is sufficient.
+    pub advice: Vec<String>,
+}
+
+/// An attempt to reach a peer directly.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WhyAttempt {
+    /// The method, as text.
+    pub strategy: String,
+    /// Number of datagrams sent.
+    pub probes: u32,
+    /// How long it took, or has taken so far.
+    pub took: Duration,
+    /// The result, as text.
+    pub result: String,
+    /// Time since it began.
+    pub ago: Duration,
+}
+
+impl StatusQueries<'_> {
+    /// How packets travel to a peer.
+    pub(crate) fn path_of(self, peer: &Peer) -> PathView {
+        let primary = peer.paths.data_path().filter(|_| peer.is_connected());
+        let named = |node: NodeId| (node, self.node.name_of(&node));
+        match primary.or(peer.paths.circuit()) {
+            Some(Remote::Circuit(label)) => PathView::Via {
+                hops: self.node.transport.circuits.hops_of(label).into_iter().map(named).collect(),
+                is_established: primary.is_some(),
+            },
+            Some(remote @ (Remote::Udp { .. } | Remote::Stream(_))) => PathView::Direct { remote },
+            None => PathView::None,
+        }
+    }
+
+    /// Returns the current state of our NAT, addresses and connectivity.
+    #[must_use]
+    pub fn netcheck(self, now: Instant) -> Netcheck {
+        let reachability = self.node.peering.reachability();
+        let peers = &self.node.transport.peers;
+        let connected = peers.values().filter(|peer| peer.is_connected());
+        let remotes: Vec<Remote> = connected.filter_map(|peer| peer.paths.primary()).collect();
+        let mut addresses = remotes.iter().filter_map(|remote| remote.address()).peekable();
+        let has_stream = remotes.iter().any(|remote| matches!(remote, Remote::Stream(_)));
+        let works = |is_so: bool| if is_so { Reach::Works } else { Reach::Unknown };
+        let observed = |(node, address): (&NodeId, &SocketAddr)| Observed {
+            address: *address,
+            by: self.node.name_of(node).to_string(),
+        };
+        let anchor = |node: NodeId| {
+            let round_trip = peers.get(&node)?.paths.round_trip();
+            Some(AnchorView {
+                node,
+                name: self.node.name_of(&node),
+                remote: peers.direct_remote(&node)?,
+                round_trip,
+            })
+        };
+        Netcheck {
+            profile: reachability.profile,
+            observed: reachability.observed_by.iter().map(observed).collect(),
+            reflexive: reachability.seen.reflexive(now),
+            candidates: reachability.advertised.to_vec(),
+            udp: match addresses.peek() {
+                Some(_) => Reach::Works,
+                // TCP is tried only after UDP has failed for a while.
+                None if has_stream => Reach::Blocked,
+                None => Reach::Unknown,
+            },
+            tcp: works(has_stream),
+            ipv6: Ipv6View {
+                has_address: reachability.advertised.iter().any(is_global_ipv6),
+                reach: works(addresses.filter_map(Candidate::new).any(|remote| is_global_ipv6(&remote))),
+            },
+            anchors: peers
+                .anchors(self.node.peering.link_states.topology())
+                .into_iter()
+                .filter_map(anchor)
+                .collect(),
+            is_anchor: reachability.is_anchor,
+            beacons: self.node.peering.discovery.beacons_received(),
+            keepalive: self.node.peering.roster.idle_interval(),
+            web_members: self.web_members(),
+        }
+    }
+
+    /// The invited members that have a URL on port 443, or listen there and are known to speak TLS.
+    fn web_members(self) -> Vec<Name> {
+        let mut nodes = BTreeSet::new();
+        if self.node.peering.reachability().stream_port == Some(STREAM_PORT) {
+            nodes.insert(self.node.identity.node());
+        }
+        for (node, url) in endpoints::urls(&self.node.directory, self.node.members()) {
+            nodes.extend((url.server().port == STREAM_PORT).then_some(node));
+        }
+        for (node, state) in self.node.peering.link_states.topology().states() {
+            let revisions = self.node.transport.peers.get(node).and_then(|peer| peer.revisions);
+            let has_tls = revisions.is_some_and(|revisions| revisions.highest() >= Revision::SEVENTH);
+            nodes.extend((has_tls && state.stream_port == Some(STREAM_PORT)).then_some(*node));
+        }
+        nodes.retain(|node| {
+            self.node.members().chain(node).is_some_and(|chain| !chain.claims().roles.is_public())
+        });
+        nodes.iter().map(|node| self.node.name_of(node)).collect()
+    }
+
+    /// Explains how a node is reached. `None` for ourselves and for nodes that have never been members.
+    #[must_use]
+    pub fn why(self, node: &NodeId, now: Instant) -> Option<Why> {
+        let view = self.view(now).peers.into_iter().find(|peer| peer.node == *node)?;
+        let peer = self.node.transport.peers.get(node);
+        let targets = peer.map(|peer| peer.paths.candidates.targets()).unwrap_or_default();
+        let netcheck = self.netcheck(now);
+        let topology = self.node.peering.link_states.topology();
+        let theirs = Side {
+            profile: topology.state(node).map(|state| state.profile),
+            has_ipv6: targets.iter().any(is_global_ipv6),
+            ..Side::default()
+        };
+        let situation = Situation {
+            peer: &view.name,
+            path: &view.path,
+            state: view.state,
+            ours: Side {
+                profile: Some(netcheck.profile),
+                udp: netcheck.udp,
+                has_ipv6: netcheck.ipv6.has_address,
+                has_port_mapping: !self.node.peering.reachability().mapped.is_empty(),
+            },
+            theirs,
+            has_anchor: netcheck.is_anchor || !netcheck.anchors.is_empty(),
+            has_web_port: !netcheck.web_members.is_empty(),
+            addresses: targets.len(),
+        };
+        let (mut attempts, next_handshake) =
+            peer.map_or((vec![], None), |peer| handshakes(peer, targets.len(), now));
+        let escalation = peer.map(|peer| &peer.punching.escalation);
+        attempts.extend(escalation.into_iter().flat_map(|escalation| punch_attempts(escalation, now)));
+        let is_relayed = matches!(view.path, PathView::Via { .. }) && view.shaping.diversion.is_none();
+        let next_punch = escalation.filter(|_| is_relayed).and_then(nat::Escalation::next_try);
+        let next_try = next_handshake.or(next_punch.map(|at| at.saturating_duration_since(now)));
+        let (reason, advice) = match peer.and_then(|peer| self.revision_mismatch(peer, now)) {
+            Some((why, what)) => (why, vec![what]),
+            None => match choice_reason(&view.shaping) {
+                Some(reason) => (reason, vec![]),
+                None => (reason(&situation), advise(&situation)),
+            },
+        };
+        Some(Why {
+            ours: netcheck.profile,
+            theirs: theirs.profile,
+            attempts,
+            next_try: next_try.filter(|_| view.state != PeerState::Revoked),
+            reason,
+            advice,
+            round_trip: view.round_trip,
+            loss_per_mille: view.loss_per_mille,
+            mtu: view.mtu,
+            shaping: view.shaping,
+            path: view.path,
+            name: view.name,
+            node: view.node,
+        })
+    }
+}
+
+/// Why packets do not simply use the primary path, if they do not.
+fn choice_reason(shaping: &ShapingView) -> Option<String> {
+    Some(match (shaping.diversion, shaping.state) {
+        (Some(Diversion::Loss(per_mille)), _) => {
+            format!(
+                "the usual path lost {} % of the probes, so packets take a detour",
+                per_mille.div_ceil(10)
+            )
+        }
+        (Some(Diversion::Delay(round_trip)), _) => {
+            format!(
+                "the usual path has a round trip of {} ms, so packets take a shorter one",
+                round_trip.as_millis()
+            )
+        }
+        (Some(Diversion::Stall), _) => "the usual path has stopped answering".to_owned(),
+        (None, ShapingState::On(paths @ 2..)) => format!("packets are spread over {paths} combined uplinks"),
+        (None, _) => return None,
+    })
+}
+
+/// All initiations since the session was lost, as one attempt; and the time until the next one.
+fn handshakes(peer: &Peer, addresses: usize, now: Instant) -> (Vec<WhyAttempt>, Option<Duration>) {
+    let ConnectState::Handshaking { attempts, since, next } = peer.connect_state else {
+        return (vec![], None);
+    };
+    let took = now.saturating_duration_since(since);
+    let addresses = u32::try_from(addresses).unwrap_or(u32::MAX);
+    let attempt = WhyAttempt {
+        strategy: "handshake with every known address".to_owned(),
+        probes: attempts.saturating_mul(addresses),
+        took,
+        result: "no answer yet".to_owned(),
+        ago: took,
+    };
+    let attempts = if attempt.probes > 0 { vec![attempt] } else { vec![] };
+    (attempts, Some(next.saturating_duration_since(now)))
+}
+
+/// Attempts at hole punching, latest first.
+fn punch_attempts(escalation: &nat::Escalation, now: Instant) -> impl Iterator<Item = WhyAttempt> + '_ {
+    escalation.history().rev().map(move |attempt| WhyAttempt {
+        strategy: attempt.strategy.to_string(),
+        probes: attempt.probes,
+        took: attempt.lasted,
+        result: match attempt.result {
+            PunchResult::Won { address, .. } => format!("answered at {address}"),
+            PunchResult::Failed => "no answer".to_owned(),
+        },
+        ago: now.saturating_duration_since(attempt.begun),
+    })
+}
+
+fn is_global_ipv6(candidate: &Candidate) -> bool {
+    let ip = candidate.socket_address().ip();
+    ip.is_ipv6() && wire::address::is_internet(ip)
+}
+
+#[cfg(test)]
+mod tests;
