@@ -1,22 +1,29 @@
-//! Errors of calls, with a sentence for the user.
+//! Errors of calls: the fact for every reader, and the remedy for a user of the command line.
+
+mod remedy;
+
+use std::error::Error;
+use std::fmt;
 
 use overlay::CommandError;
 
 use crate::host::RequestError;
+use crate::store::StoreError;
 
 /// The result of a command that waits for other nodes. The channel closes if this node stops first.
 pub type Pending<T> = tokio::sync::oneshot::Receiver<Result<T, CallError>>;
 /// The other end of a [`Pending`] result.
 pub(crate) type ReplySender<T> = tokio::sync::oneshot::Sender<Result<T, CallError>>;
 
-/// Why a call was rejected or failed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
+/// Why a call was rejected or failed. Its text is the message, and then the remedy.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallError {
     /// The category of the error.
     pub kind: CallErrorKind,
-    /// One sentence with the problem and its solution, without a full stop.
+    /// What has gone wrong, without a full stop.
     pub message: String,
+    /// What a user of the command line can do about it, as a clause.
+    pub remedy: Option<String>,
 }
 
 /// Categories of errors.
@@ -41,8 +48,50 @@ pub enum CallErrorKind {
 }
 
 impl CallError {
-    pub(crate) fn new(kind: CallErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
+    /// An error without a remedy.
+    pub fn new(kind: CallErrorKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into(), remedy: None }
+    }
+
+    /// An error that the current state causes.
+    pub(crate) fn precondition(message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { kind: CallErrorKind::Precondition, message: message.into(), remedy: Some(remedy.into()) }
+    }
+
+    /// The text of an error, and its remedy if one is known.
+    pub(crate) fn of(kind: CallErrorKind, error: &(dyn Error + 'static)) -> Self {
+        match error.downcast_ref::<Self>() {
+            Some(error) => Self { kind, ..error.clone() },
+            None => Self { kind, message: error.to_string(), remedy: remedy::find(error) },
+        }
+    }
+}
+
+impl fmt::Display for CallError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.remedy {
+            Some(remedy) => write!(f, "{}: {remedy}", self.message),
+            None => f.write_str(&self.message),
+        }
+    }
+}
+
+impl Error for CallError {}
+
+/// Joins the messages of all causes, and keeps the first remedy.
+impl From<anyhow::Error> for CallError {
+    fn from(error: anyhow::Error) -> Self {
+        let kind = CallErrorKind::Precondition;
+        let causes = error.chain().map(|cause| Self::of(kind, cause));
+        let (messages, remedies): (Vec<_>, Vec<_>) =
+            causes.map(|cause| (cause.message, cause.remedy)).unzip();
+        Self { kind, message: messages.join(": "), remedy: remedies.into_iter().flatten().next() }
+    }
+}
+
+impl From<StoreError> for CallError {
+    fn from(error: StoreError) -> Self {
+        Self::of(CallErrorKind::Internal, &error)
     }
 }
 
@@ -58,7 +107,8 @@ impl From<RequestError> for CallError {
             | RequestError::CutsConnection { .. }
             | RequestError::Unsupported(_)
             | RequestError::NoDnsServer => CallErrorKind::Precondition,
-            RequestError::Store(_) | RequestError::Host(_) => CallErrorKind::Internal,
+            RequestError::Store(error) => return Self::of(CallErrorKind::Internal, error),
+            RequestError::Host(_) => CallErrorKind::Internal,
         };
         Self::new(kind, error.to_string())
     }
@@ -125,5 +175,5 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::TooManyPings => CallErrorKind::Precondition,
         CommandError::Credential(_) => CallErrorKind::Internal,
     };
-    CallError::new(kind, error.to_string())
+    CallError::of(kind, error)
 }

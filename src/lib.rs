@@ -25,6 +25,7 @@
 //! | use UDP | [`Node::publish_udp`], [`Node::bind_udp`] |
 //! | know who is calling | [`Identity`] |
 //! | run several instances of a service, and follow them | [`Service::shared`], [`Node::watch`] |
+//! | learn what is wrong | [`Node::problems`] |
 //! | admit and remove machines | [`Node::invite`], [`Node::link`], [`Node::revoke`] |
 //!
 //! Call it from any tokio runtime with I/O and time enabled; all futures are `Send`. A node has its own threads, and several
@@ -37,6 +38,7 @@ pub use node::{
     Builder, Error, Identity, Instance, InviteTerms, Listener, Node, Result, Service, TcpStream, UdpSocket,
     Watch,
 };
+pub use problem::{Description, Problem, Severity};
 
 // Everything below is the machinery of a node. The public parts are only for `hopmeshd`, which runs its own loop around
 // `driver::Driver`, and they change without notice.

@@ -30,6 +30,7 @@ pub use watch::{Instance, Watch};
 
 use self::control::{Control, ControlThread};
 use self::limits::DELIVERY_PATIENCE;
+use crate::Problem;
 use crate::dial::Dialer;
 use crate::stack::Stack;
 
@@ -58,6 +59,17 @@ impl Node {
     #[must_use]
     pub fn addresses(&self) -> Vec<IpAddr> {
         self.stack.addresses()
+    }
+
+    /// The current problems of this node, the worst first. Each has a [code](Problem::code) and fields for the program.
+    /// Its words are those of `hopmesh status`, so their remedy may name a command.
+    ///
+    /// # Errors
+    /// Only [`Error::Stopped`] and [`Error::Revoked`].
+    pub async fn problems(&self) -> Result<Vec<Problem>> {
+        self.control
+            .call(|driver| Ok(driver.problems(&driver.node.status().view(platform::clock::now()))))
+            .await
     }
 
     /// Stops the node, also for its clones, and releases its state directory. Does nothing if it has stopped.

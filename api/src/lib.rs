@@ -9,6 +9,7 @@
 
 mod connect;
 mod json;
+mod problems;
 
 #[expect(
     clippy::too_many_lines,

@@ -6,8 +6,10 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::Args;
+use cmdline::configuration::ConfigError;
 use cmdline::configuration::{ConfigFile, Configuration};
 use cmdline::{Context, Failure};
+use platform::advice::SUDO;
 use platform::file::create_private;
 use serde_json::json;
 
@@ -23,8 +25,8 @@ const SECTION_LENGTH_MAX: usize = 1 << 20;
 /// Write a bug report without secrets and public addresses
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  hopmesh bug-report\n  sudo hopmesh bug-report --output /tmp/report.txt\n\n\
-    Read the report before you send it. It contains no keys or invites; public addresses and host names are masked."
+    after_help = format!("Example:\n  hopmesh bug-report\n  {SUDO}hopmesh bug-report --output /tmp/report.txt\n\n\
+    Read the report before you send it. It contains no keys or invites; public addresses and host names are masked.")
 )]
 pub(super) struct BugReport {
     /// New file for the report (default: hopmesh-NETWORK-report.txt)
@@ -119,7 +121,7 @@ fn without_passwords(configuration: &str) -> String {
 fn sections(
     inputs: &Inputs,
     findings: Vec<doctor::Finding>,
-    configuration: &Result<Configuration, String>,
+    configuration: &Result<Configuration, ConfigError>,
 ) -> Vec<Section> {
     let mut sections = vec![
         ("version", format!("hopmesh {}", env!("CARGO_PKG_VERSION"))),
@@ -142,7 +144,7 @@ fn pretty(value: &impl serde::Serialize) -> String {
     serde_json::to_string_pretty(value).unwrap_or_else(|error| error.to_string())
 }
 
-fn written(configuration: &Result<Configuration, String>) -> String {
+fn written(configuration: &Result<Configuration, ConfigError>) -> String {
     match configuration {
         Ok(configuration) if configuration.text.is_empty() => "none".to_owned(),
         Ok(configuration) if configuration.text.len() > CONFIG_SIZE_MAX => "too long".to_owned(),

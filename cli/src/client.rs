@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use api::{Client, ConnectError, StatusReply};
 use cmdline::{Context, Failure};
+use platform::advice::{BECOME_OPERATOR, ROOT, SUDO};
 use serde::Serialize;
 use tokio::runtime::{Builder, Runtime};
 use tonic::{Code, Response, Status, Streaming};
@@ -22,7 +23,7 @@ const NO_ANSWER: &str = "the daemon does not answer: check its log";
 
 /// The error message for a user who is neither root nor a member of the operators' group.
 pub(super) fn not_permitted(network: &str) -> String {
-    format!("this user may not control network {network}: use sudo, or join the group hopmesh")
+    format!("this user may not control network {network}: {BECOME_OPERATOR}")
 }
 
 /// Connects to the daemon of the selected network, sends one request and waits for the response.
@@ -52,7 +53,7 @@ impl Daemon {
             let needs_sudo = context.state_dir().is_none()
                 && platform::process::effective_uid() != 0
                 && !platform::user_dirs::is_own(&context.paths.state_dir);
-            let sudo = if needs_sudo { "sudo " } else { "" };
+            let sudo = if needs_sudo { SUDO } else { "" };
             let [up, join] = ["up", "join"].map(|command| format!("{sudo}{}", context.command_line(command)));
             // On a machine that should join a network, `up` would create another one.
             let mut advice = if context.lacks_membership() {
@@ -64,7 +65,7 @@ impl Daemon {
                 format!("start it with `{up}`")
             };
             if needs_sudo && context.lacks_membership() && context.other_networks().is_empty() {
-                advice += "; without root, use --userspace";
+                advice += &format!("; without {ROOT}, use --userspace");
             }
             let hidden = context.hidden_networks();
             let mut others = context.other_networks();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::{InviteState, InviteSummary, Named};
 use clap::{Args, Subcommand, ValueEnum};
 use cmdline::{Context, Failure};
+use platform::advice::privileged;
 
 use super::text::{self, Table, Tone};
 use super::{client, value};
@@ -143,7 +144,7 @@ impl Invite {
         };
         let terms = format!("This invite is secret. It adds {uses} within {}:", text::duration(self.expires));
         let cancel = context.command_line(&format!("invite cancel {}", short_id(&reply.id)));
-        let join = "On the new machine, run `sudo hopmesh join` and paste it.";
+        let join = &format!("On the new machine, run {} and paste it.", privileged("hopmesh join"));
         context.print(&reply, [&terms, "", &reply.invite, "", join, &format!("To cancel it: `{cancel}`")])
     }
 }

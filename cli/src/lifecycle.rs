@@ -13,6 +13,7 @@ use clap::Subcommand;
 use cmdline::arguments::{JoinArguments, LeaveArguments, StartOptions, UpArguments};
 use cmdline::ready::{Change, Prepared, announce, require_membership};
 use cmdline::{Context, Failure};
+use platform::advice::privileged;
 use platform::{process, service};
 use serde_json::json;
 
@@ -146,7 +147,7 @@ fn down(context: &mut Context<'_>) -> Result<(), Failure> {
         // The daemon may have been killed before it could undo its changes.
         hopmeshd::run(context, &["restore-host"])?;
     }
-    let down = stays.unwrap_or("the node is down");
+    let down = stays.as_deref().unwrap_or("the node is down");
     let open = shares::open(context);
     if open.is_empty() {
         return done(context, down);
@@ -194,10 +195,13 @@ fn starts_at_boot(context: &Context<'_>) -> bool {
 }
 
 /// Stops the selected node from starting at boot, if we run as root. Returns a description of the result.
-fn disable(context: &Context<'_>) -> Result<&'static str, Failure> {
+fn disable(context: &Context<'_>) -> Result<String, Failure> {
     if process::effective_uid() != 0 {
-        return Ok("the node is down until the next boot; to keep it down, run `sudo hopmesh down`");
+        return Ok(format!(
+            "the node is down until the next boot; to keep it down, run {}",
+            privileged("hopmesh down")
+        ));
     }
     service::disable(context.network())?;
-    Ok("the node is down, and will not start at boot")
+    Ok("the node is down, and will not start at boot".to_owned())
 }

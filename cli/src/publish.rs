@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use cmdline::{Context, Failure};
+use platform::advice::privileged;
 use wire::service::{HealthCheck, Target};
 
 use super::{client, text, value};
@@ -110,7 +111,8 @@ impl Publish {
             .is_users_own()
             .then(|| format!(" On this one, that is `{}`.", context.sudo_line("trust")));
         let here = here.unwrap_or_default();
-        let hint = is_https.then(|| format!("On each machine that opens it, run `sudo {trust}` once.{here}"));
+        let hint = is_https
+            .then(|| format!("On each machine that opens it, run {} once.{here}", privileged(&trust)));
         let warning = reply.warning.as_ref().map(|warning| format!("Warning: {warning}"));
         context.print(&reply, std::iter::once(published(&reply)).chain(warning).chain(hint))
     }

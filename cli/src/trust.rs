@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use cmdline::{Context, Failure};
+use platform::advice::WITH_PRIVILEGES;
 use platform::durable;
 use platform::trust::{self, Change};
 use serde_json::json;
@@ -15,11 +16,11 @@ const PRIVATE_DOMAINS: [&str; 7] = ["internal", "home.arpa", "test", "example", 
 
 /// Make browsers trust the network's HTTPS certificates
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh trust\n  hopmesh trust --remove\n  \
+#[command(after_help = format!("Example:\n  hopmesh trust\n  hopmesh trust --remove\n  \
     hopmesh trust --export home.crt\n\n\
-    Run it with sudo. It installs the network's certificate authority (CA) in the system's store, and in \
-    those of Chromium and Firefox of the user who runs sudo. If Firefox has a primary password, you are asked for it. \
-    The CA can certify only the names of this network.")]
+    Run it {WITH_PRIVILEGES}. It installs the network's certificate authority (CA) in the system's store, and in \
+    those of Chromium and Firefox of the user who runs {}. If Firefox has a primary password, you are asked for it. \
+    The CA can certify only the names of this network.", if cfg!(windows) { "it" } else { "sudo" }))]
 pub(super) struct Trust {
     /// Remove the CA again; this also works after `hopmesh leave`
     #[arg(long, conflicts_with_all = ["export", "public_zone"])]

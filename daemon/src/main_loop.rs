@@ -12,6 +12,7 @@ use platform::descriptor_store::Inherited;
 use platform::paths::CALLER_FOLDERS;
 use platform::signal::{SignalRequest, Signals};
 use policy::RegoResults;
+use problem::Problem;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use wire::invite::InviteRole;
@@ -228,8 +229,8 @@ impl Daemon {
         self.ending = Some((shutdown, reply));
     }
 
-    /// One sentence per problem that the Node does not know about. `view` is the Node's.
-    pub(crate) fn problems(&self, view: &View) -> Vec<String> {
+    /// All problems, the worst first. `view` is the Node's.
+    pub(crate) fn problems(&self, view: &View) -> Vec<Problem> {
         let mut problems = self.driver.problems(view);
         problems.extend(self.telemetry.problem());
         problems.extend(self.local_proxy.problem());

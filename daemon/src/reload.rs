@@ -4,6 +4,7 @@
 use cmdline::configuration::ConfigFile;
 use config::{Effect, Key, Settings, changes};
 use hopmesh::driver::Driver;
+use problem::Problem;
 use tonic::Status;
 
 use crate::command::log;
@@ -51,7 +52,7 @@ impl Reload {
             let has_changed = |section| reply.applied.iter().any(|key| key.starts_with(section));
             let of_proxy = proxy.problem().filter(|_| has_changed("proxy."));
             match of_proxy.or_else(|| driver.uplink_problem().filter(|_| has_changed("shaping."))) {
-                Some(problem) => Err(Status::failed_precondition(problem)),
+                Some(problem) => Err(Status::failed_precondition(problem.to_string())),
                 None => Ok(reply),
             }
         });
@@ -82,12 +83,10 @@ impl Reload {
         reply
     }
 
-    /// One sentence that names the changed keys that take effect only at the next start.
-    pub(crate) fn problem(&self, current: &Settings) -> Option<String> {
-        let waiting = names_of(&changes(&self.started, current), Effect::AtStart);
-        (!waiting.is_empty()).then(|| {
-            format!("The configuration of {} has changed: restart the node to apply it.", waiting.join(", "))
-        })
+    /// The changed keys that take effect only at the next start.
+    pub(crate) fn problem(&self, current: &Settings) -> Option<Problem> {
+        let keys = names_of(&changes(&self.started, current), Effect::AtStart);
+        (!keys.is_empty()).then_some(Problem::RestartNeeded { keys })
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use platform::clock;
+use problem::Problem;
 use tokio::sync::oneshot;
 use tonic::Status;
 
@@ -38,7 +39,7 @@ enum Endpoint {
         _stop: oneshot::Sender<()>,
     },
     /// The endpoint could not be opened, for this reason.
-    Failed(String),
+    Failed(Problem),
 }
 
 impl Telemetry {
@@ -69,8 +70,7 @@ impl Telemetry {
                 tokio::spawn(metrics::serve(listener, text, async { drop(stopped.await) }));
                 Endpoint::Listening { address, _stop: stop }
             }
-            Err(error) => {
-                let problem = format!("{}.", capitalised(&error.to_string()));
+            Err(problem) => {
                 tracing::warn!("{problem}");
                 Endpoint::Failed(problem)
             }
@@ -78,7 +78,7 @@ impl Telemetry {
     }
 
     /// Why the endpoint is not available, if it is enabled.
-    pub(crate) fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<Problem> {
         match &self.endpoint {
             Endpoint::Off | Endpoint::Listening { .. } => None,
             Endpoint::Failed(problem) => Some(problem.clone()),
@@ -113,16 +113,8 @@ fn render(daemon: &Daemon) -> String {
         proxy: proxy.counters(),
         wires: vwires.counts(),
         services: driver.node.naming().zone().services.len(),
-        problems: view.problems.len()
-            + daemon.problems(&view).len()
-            + daemon.driver.firewall().map_or(0, |it| it.problems.len()),
+        problems: daemon.problems(&view).len(),
         mtu: report.mtu,
         started_unix_s: clock::unix_s().saturating_sub(telemetry.uptime(now).as_secs()),
     })
-}
-
-/// The sentence with its first letter capitalised.
-fn capitalised(sentence: &str) -> String {
-    let mut letters = sentence.chars();
-    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }

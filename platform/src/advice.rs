@@ -1,51 +1,51 @@
-//! Rewrites the advice in messages for Windows. The other crates write it for Unix.
+//! The words with which messages refer to privileges and commands of this system.
 
-/// Phrases and their replacements, in the order in which they are applied.
-const PHRASES: [(&str, &str); 14] = [
-    ("use sudo, or join the group hopmesh", "use sudo"),
-    ("; sudo removes it unless you use `sudo -E`", ""),
-    ("with sudo", "as an administrator"),
-    ("use sudo", "run it as an administrator"),
-    ("needs sudo", "needs an administrator"),
-    ("who runs sudo", "who runs it"),
-    ("  sudo ", "  "),
-    ("without root", "without an administrator"),
-    ("only root", "only an administrator"),
-    ("`chown`", "`icacls /setowner`"),
-    ("run `chmod 700 ", "remove their access with `icacls "),
-    ("run `chmod 600 ", "remove their access with `icacls "),
-    ("; check `dmesg` for the reason", ""),
-    ("XDG_STATE_HOME", "LOCALAPPDATA"),
-];
+use std::path::Path;
 
-/// An error or a help text, with the commands of this system.
+/// The most privileged user.
+pub const ROOT: &str = if cfg!(windows) { "an administrator" } else { "root" };
+
+/// What a command needs if it needs that user's privileges.
+pub const PRIVILEGES: &str = if cfg!(windows) { ROOT } else { "sudo" };
+
+/// How to run a program with that user's privileges. It follows words such as "run it".
+pub const WITH_PRIVILEGES: &str = if cfg!(windows) { "as an administrator" } else { "with sudo" };
+
+/// The advice to repeat a command with those privileges.
+pub const USE_PRIVILEGES: &str = if cfg!(windows) { "run it as an administrator" } else { "use sudo" };
+
+/// The advice for a user who may not control a node.
+pub const BECOME_OPERATOR: &str =
+    if cfg!(windows) { USE_PRIVILEGES } else { "use sudo, or join the group hopmesh" };
+
+/// The start of a command line that needs privileges. On Windows, the whole console has them.
+pub const SUDO: &str = if cfg!(windows) { "" } else { "sudo " };
+
+/// The command that changes the owner of a file.
+pub const CHANGE_OWNER: &str = if cfg!(windows) { "icacls /setowner" } else { "chown" };
+
+/// The end of a message about an unexpected error of a disk.
+pub const SEE_KERNEL_LOG: &str = if cfg!(windows) { "" } else { "; check `dmesg` for the reason" };
+
+/// The end of the advice to set an environment variable.
+pub const KEEP_VARIABLE: &str = if cfg!(windows) { "" } else { "; sudo removes it unless you use `sudo -E`" };
+
+/// The environment variable that names the directory of a user's state.
+pub const STATE_VARIABLE: &str = if cfg!(windows) { "LOCALAPPDATA" } else { "XDG_STATE_HOME" };
+
+/// A command that needs privileges, in backquotes. It follows the word "run".
 #[must_use]
-pub fn adapt(text: &str) -> String {
-    if cfg!(windows) { for_windows(text) } else { text.to_owned() }
+pub fn privileged(command: &str) -> String {
+    if cfg!(windows) { format!("`{command}` {WITH_PRIVILEGES}") } else { format!("`{SUDO}{command}`") }
 }
 
-fn for_windows(text: &str) -> String {
-    let text = PHRASES.iter().fold(text.to_owned(), |text, (phrase, ours)| text.replace(phrase, ours));
-    let mut parts = text.split("`sudo ");
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |text, part| format!("{text}`{}", part.replacen('`', "` as an administrator", 1)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn windows_has_administrators_instead_of_sudo() {
-        for (unix, windows) in [
-            ("use sudo, or join the group hopmesh", "run it as an administrator"),
-            (
-                "run hopmesh with sudo, or add --userspace",
-                "run hopmesh as an administrator, or add --userspace",
-            ),
-            ("`sudo hopmesh up`, or `hopmesh ip`", "`hopmesh up` as an administrator, or `hopmesh ip`"),
-        ] {
-            assert_eq!(for_windows(unix), windows);
-        }
+/// The advice to give `path` these permission bits, so that other users have no access.
+#[must_use]
+pub fn restrict_access(path: &Path, mode: u32) -> String {
+    let path = path.display();
+    if cfg!(windows) {
+        format!("remove their access with `icacls {path}`")
+    } else {
+        format!("run `chmod {mode:o} {path}`")
     }
 }

@@ -1,5 +1,6 @@
 //! The sockets of the DNS server: UDP and TCP at the same address. On Linux, the machine may not have it yet.
 
+use problem::{ListenObstacle, Problem};
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::RangeInclusive;
@@ -9,12 +10,6 @@ use crate::proxy::{self, Obstacle, obstacle};
 
 /// Whether the machine has all addresses of 127.0.0.0/8. macOS has only 127.0.0.1.
 pub const HAS_LOOPBACK_RANGE: bool = !cfg!(target_os = "macos");
-/// The command that finds the user of a port, without the port's number.
-const FIND_PORT: &str = cfg_select! {
-    windows => { "netstat -ano | findstr :" }
-    target_os = "macos" => { "sudo lsof -i :" }
-    _ => { "ss -lnp sport = :" }
-};
 
 /// Connections that the kernel queues until we accept them. Further clients have to retry.
 const BACKLOG: i32 = 64;
@@ -29,7 +24,7 @@ const SPARE_PORTS: RangeInclusive<u16> = 1002..=1020;
 ///
 /// # Errors
 /// See [`explain`].
-pub fn bind(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> {
+pub fn bind(address: SocketAddr) -> Result<(UdpSocket, TcpListener), Problem> {
     let attempts = if address.port() == 0 { ATTEMPTS_MAX } else { 1 };
     bind_first_free(std::iter::repeat_n(address, attempts))
 }
@@ -39,36 +34,32 @@ pub fn bind(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> {
 ///
 /// # Errors
 /// See [`explain`].
-pub fn bind_privileged(ip: IpAddr) -> io::Result<(UdpSocket, TcpListener)> {
+pub fn bind_privileged(ip: IpAddr) -> Result<(UdpSocket, TcpListener), Problem> {
     bind_first_free(SPARE_PORTS.map(|port| (ip, port).into()))
 }
 
-/// Replaces the text of a system error with the reason why the DNS server cannot listen at `address`, and a solution.
+/// The problem of a DNS server that gets this error at `address`.
 #[must_use]
-pub fn explain(error: &io::Error, address: SocketAddr) -> io::Error {
-    let reason = match obstacle(error) {
-        Obstacle::InUse => format!(
-            "another program uses the port. Find it with `{FIND_PORT}{}`, and keep it off this address",
-            address.port()
-        ),
-        Obstacle::NotPermitted => "the port needs CAP_NET_BIND_SERVICE. \
-            Run hopmesh as the service that `hopmesh install` creates, or as root"
-            .to_owned(),
-        Obstacle::NoFamily => "this machine has no IPv6. Its IPv4 addresses are not affected".to_owned(),
-        Obstacle::Other => format!("{error}. Check `dns.listen`"),
+pub fn explain(error: &io::Error, address: SocketAddr) -> Problem {
+    let cause = match obstacle(error) {
+        Obstacle::InUse => ListenObstacle::InUse { port: address.port() },
+        Obstacle::NotPermitted => ListenObstacle::NotPermitted,
+        Obstacle::NoFamily => ListenObstacle::NoIpv6,
+        Obstacle::Other => ListenObstacle::Other { reason: error.to_string() },
     };
-    io::Error::new(error.kind(), format!("The DNS server cannot listen at {address}: {reason}"))
+    Problem::DnsCannotListen { address: address.to_string(), cause }
 }
 
-fn bind_first_free(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<(UdpSocket, TcpListener)> {
-    let mut outcome = Err(io::ErrorKind::AddrInUse.into());
-    for address in addresses {
-        outcome = bind_both(address).map_err(|error| explain(&error, address));
-        if !outcome.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
-            break;
+/// `addresses` must not be empty.
+fn bind_first_free(addresses: impl Iterator<Item = SocketAddr>) -> Result<(UdpSocket, TcpListener), Problem> {
+    let mut addresses = addresses.peekable();
+    loop {
+        let address = addresses.next().expect("the last address ends the loop");
+        match bind_both(address) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && addresses.peek().is_some() => {}
+            outcome => return outcome.map_err(|error| explain(&error, address)),
         }
     }
-    outcome
 }
 
 fn bind_both(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> {
@@ -96,9 +87,12 @@ mod tests {
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
         let address = udp.local_addr().unwrap();
         let error = bind(address).unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
-        assert!(error.to_string().contains(&format!("{FIND_PORT}{}", address.port())), "{error}");
+        let is_in_use = |problem: &Problem| {
+            matches!(problem, Problem::DnsCannotListen { cause: ListenObstacle::InUse { .. }, .. })
+        };
+        assert!(is_in_use(&error));
+        assert!(error.to_string().contains(&format!(":{}`", address.port())), "{error}");
         let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
-        assert_eq!(bind(tcp.local_addr().unwrap()).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        assert!(is_in_use(&bind(tcp.local_addr().unwrap()).unwrap_err()));
     }
 }

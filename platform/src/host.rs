@@ -24,6 +24,7 @@ pub use state::{
 use anyhow::Result;
 pub use async_trait::async_trait;
 use ipnet::IpNet;
+use problem::Problem;
 
 /// Applies a desired state to the machine, repairs it, and undoes it. The text of an error says what to do.
 ///
@@ -96,8 +97,8 @@ pub struct HostStatus {
     pub sends_all_queries: bool,
     /// How the machine resolves names of the mesh. `None` if its resolver is left alone.
     pub resolver: Option<String>,
-    /// One sentence for each problem, with its solution.
-    pub problems: Vec<String>,
+    /// The parts of the desired state that are not in effect.
+    pub problems: Vec<Problem>,
 }
 
 /// Why a desired state could not be applied.

@@ -13,7 +13,7 @@ pub const LOCK_FILE: &str = "lock";
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
     /// Another process holds the lock.
-    #[error("a hopmesh daemon is already running{}: stop it with `hopmesh down` first", pid_text(*.pid))]
+    #[error("a hopmesh daemon is already running{}", pid_text(*.pid))]
     AlreadyRunning {
         /// The id of that process, if the lock file contains it.
         pid: Option<u32>,

@@ -2,8 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::advice;
-
 /// The result of a check, from best to worst.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
@@ -43,17 +41,17 @@ impl Outcome {
 
     /// The check could not run.
     pub fn skipped(why: impl Into<String>) -> Self {
-        Self::Skipped(advice::adapt(&why.into()))
+        Self::Skipped(why.into())
     }
 
     /// A problem that impairs the node.
     pub fn warning(reason: impl Into<String>, to_do: impl Into<String>) -> Self {
-        Self::Warning(Trouble { reason: reason.into(), to_do: advice::adapt(&to_do.into()) })
+        Self::Warning(Trouble { reason: reason.into(), to_do: to_do.into() })
     }
 
     /// A problem that stops the node.
     pub fn failed(reason: impl Into<String>, to_do: impl Into<String>) -> Self {
-        Self::Failed(Trouble { reason: reason.into(), to_do: advice::adapt(&to_do.into()) })
+        Self::Failed(Trouble { reason: reason.into(), to_do: to_do.into() })
     }
 
     /// Combines all outcomes of the worst kind in `found`. Returns `otherwise` if `found` is empty.

@@ -11,6 +11,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, io};
 
+use crate::advice::STATE_VARIABLE;
 use crate::paths::Paths;
 use crate::process::effective_uid;
 use crate::{durable, file};
@@ -60,7 +61,7 @@ impl UserDirs {
         };
         let path = self.state_root.display();
         Err(io::Error::other(format!(
-            "cannot keep the state in {path} ({problem}): set XDG_STATE_HOME to a directory of your own"
+            "cannot keep the state in {path} ({problem}): set {STATE_VARIABLE} to a directory of your own"
         )))
     }
 

@@ -5,6 +5,7 @@ use crate::selector::{Destination, Selector};
 use crate::table::{Origin, RowSet};
 use crate::{Party, Ports, Question, Resource, Table};
 use std::collections::{BTreeMap, BTreeSet};
+use wire::Name;
 
 /// The result of [`Table::check`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,7 +37,10 @@ impl Table {
     pub fn check(&self) -> Findings {
         let failure =
             |section: &Section| section.pairs().find_map(|(from, to)| self.failure(section, from, to));
-        let mut warnings: Vec<String> = self.outdated_names().collect();
+        let renamed = |(former, current)| {
+            format!("{former} is now called {current}, and rules with the old name will stop matching")
+        };
+        let mut warnings: Vec<String> = self.outdated_names().map(renamed).collect();
         let is_idle = |to: &Destination| !to.selector.resource().is_some_and(Resource::is_for_workloads);
         if self.document.allows_all && self.document.rules().flat_map(|rule| &rule.to).any(is_idle) {
             warnings.push(
@@ -62,15 +66,13 @@ impl Table {
         }
     }
 
-    /// One sentence for each renamed node that the rules call by its old name.
-    pub fn outdated_names(&self) -> impl Iterator<Item = String> {
+    /// The former and the current name of each node that the rules call by its former name.
+    pub fn outdated_names(&self) -> impl Iterator<Item = (&Name, &Name)> {
         let names = self.document.node_names();
-        self.inventory.machines.iter().filter(|machine| machine.host.is_none()).filter_map(move |node| {
+        let nodes = self.inventory.machines.iter().filter(|machine| machine.host.is_none());
+        nodes.filter_map(move |node| {
             let former = node.former_name.as_ref().filter(|former| names.contains(former))?;
-            Some(format!(
-                "{former} is now called {}, and rules with the old name will stop matching",
-                node.name
-            ))
+            Some((former, &node.name))
         })
     }
 

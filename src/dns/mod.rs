@@ -87,6 +87,7 @@ use std::thread::JoinHandle;
 
 use arc_swap::ArcSwap;
 use overlay::Zone;
+use problem::Problem;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -124,7 +125,7 @@ pub struct Dns {
     /// The addresses that are served on a userspace stack.
     on_stack: Vec<SocketAddr>,
     jobs: mpsc::Sender<Job>,
-    problems: Vec<io::Error>,
+    problems: Vec<Problem>,
     forwarding: Forwarding,
     counters: Arc<Mutex<Counters>>,
     runtime: Handle,
@@ -202,15 +203,17 @@ impl Dns {
                 self.jobs.try_send(job).map_err(|_| ErrorKind::ResourceBusy.into())
             });
             if let Err(error) = started {
-                let problem = format!("The DNS server cannot use port {port} ({error}): set `dns.listen`");
-                return self.problems.push(io::Error::other(problem));
+                let cause = problem::ListenObstacle::Other { reason: error.to_string() };
+                return self
+                    .problems
+                    .push(Problem::DnsCannotListen { address: format!("port {port}"), cause });
             }
         }
         self.on_stack = addresses.map(|address| SocketAddr::new(address, port)).collect();
         self.forwarding.set_own(self.on_stack.iter().copied());
     }
 
-    fn open(&self, address: SocketAddr, is_redirected: bool) -> io::Result<(SocketAddr, Arc<Sockets>)> {
+    fn open(&self, address: SocketAddr, is_redirected: bool) -> Result<(SocketAddr, Arc<Sockets>), Problem> {
         let (udp, tcp) = if is_redirected { bind_privileged(address.ip()) } else { bind(address) }?;
         let _entered = self.runtime.enter();
         let register = || {
@@ -237,9 +240,9 @@ impl Dns {
         self.listening.borrow().keys().chain(&self.on_stack).copied().collect()
     }
 
-    /// The addresses that could not be bound, and what to do about them.
+    /// The addresses that could not be bound.
     #[must_use]
-    pub fn problems(&self) -> &[io::Error] {
+    pub fn problems(&self) -> &[Problem] {
         &self.problems
     }
 

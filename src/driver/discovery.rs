@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use overlay::{Carriers, DhtEvent, DhtRequest, DhtState, DhtView, Node, PeerState, PeerView, View};
+use problem::Problem;
 
 use super::state;
 use crate::discovery::dht::{self, Dht};
@@ -196,11 +197,11 @@ impl Discovery {
 
     /// Reports a problem if the DHT does not answer while no peer is connected, because the Node then has no other way
     /// to find peers.
-    pub(super) fn dht_problem(&self, view: &View) -> Option<String> {
+    pub(super) fn dht_problem(&self, view: &View) -> Option<Problem> {
         let is_connected = |peer: &PeerView| peer.state == PeerState::Connected;
         let is_alone = !view.peers.is_empty() && !view.peers.iter().any(is_connected);
         let waits = self.dht.is_some() && !self.state.is_entered && is_alone && !view.is_revoked;
-        waits.then(|| "The DHT, through which members find each other, does not answer either: allow UDP to the internet, or set `dht.bootstrap` to a DHT node.".to_owned())
+        waits.then_some(Problem::DhtSilentWhileAlone)
     }
 }
 

@@ -65,8 +65,12 @@ pub(super) struct Joined {
 
 /// No member has answered. The text gives the likely causes.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct Unanswered(String);
+#[error("{text}")]
+pub(crate) struct Unanswered {
+    text: String,
+    /// Whether the text ends with a firewall as the likely cause.
+    pub(crate) suspects_firewall: bool,
+}
 
 /// Joins a network with an invite and reports progress. Fails if the issuer does not answer within 20 s, or within
 /// two minutes if a rendezvous record was published in the DHT. Tries TCP and the DHT if there is no answer over UDP
@@ -122,7 +126,8 @@ pub(super) async fn enrol(
             }
             JoinOutput::Failed(error @ (JoinError::NoAnswer | JoinError::NoRendezvous)) => {
                 let hint = firewall_hint(joiner.addresses());
-                bail!(Unanswered(tcp.explain(format!("{error}{hint}"))))
+                let suspects_firewall = !hint.is_empty();
+                bail!(Unanswered { text: tcp.explain(error.to_string()) + &hint, suspects_firewall })
             }
             JoinOutput::Failed(error) => return Err(error.into()),
             JoinOutput::Wait(until) => {
@@ -155,9 +160,7 @@ fn firewall_hint(addresses: &[Candidate]) -> String {
         return String::new();
     }
     let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(" or ");
-    format!(
-        ". A likely cause is a firewall that drops UDP port {ports}: `hopmesh status` on the inviting machine shows the command that opens its own; a hosting provider may have another one"
-    )
+    format!(". A likely cause is a firewall that drops UDP port {ports}")
 }
 
 /// Waits until a datagram may have arrived, a stream, a lookup or the DHT has an event for the joiner, or something is due.

@@ -1,5 +1,6 @@
 //! The state directory, and the writes that failed.
 
+use problem::Problem;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::{self, GuestEndpoint};
@@ -38,15 +39,12 @@ impl StateFiles {
         self.behind = behind;
     }
 
-    /// A description of the state files that cannot be saved, if there are any.
-    pub(super) fn problem(&self) -> Option<String> {
+    /// The state files that cannot be saved, if there are any.
+    pub(super) fn problem(&self) -> Option<Problem> {
         let why = self.unwritten.values().chain(&self.behind).next()?;
         let unwritten = self.unwritten.keys().map(|file| file.name().to_owned());
         let names: BTreeSet<String> = unwritten.chain(self.directory.deferred()).collect();
-        Some(format!(
-            "Cannot save a state file: {why}. Not saved: {}. The node retries every few seconds; until then, it enrols no machines, and a reboot may lose new changes.",
-            Vec::from_iter(names).join(", ")
-        ))
+        Some(Problem::StateNotSaved { files: Vec::from_iter(names), reason: why.clone() })
     }
 
     pub(super) fn directory(&self) -> &StateDirectory {

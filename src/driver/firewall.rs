@@ -6,6 +6,7 @@ use std::time::Duration;
 use overlay::Node;
 use platform::clock;
 use platform::firewall::{Audience, Findings, Needs, Watch};
+use problem::Problem;
 use wire::record::{FaultCause, ForwardingFault};
 
 use crate::host::HostManager;
@@ -21,8 +22,8 @@ pub struct FirewallView {
     pub needs: Needs,
     /// The machines that depend on reaching this one.
     pub audience: Audience,
-    /// One message for each kind of traffic that is needed and dropped, with the command that allows it.
-    pub problems: Vec<String>,
+    /// One problem for each kind of traffic that is needed and dropped.
+    pub problems: Vec<Problem>,
 }
 
 /// Does nothing until it is started.

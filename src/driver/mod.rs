@@ -68,6 +68,7 @@ use platform::clock;
 use platform::device::Device;
 use platform::firewall::Needs;
 use platform::underlay::Underlay;
+use problem::Problem;
 use tokio::sync::mpsc::channel;
 use wire::Invite;
 
@@ -385,16 +386,22 @@ impl Driver {
         self.firewall.view(&self.node, has_url || !self.settings.addresses.advertise.is_empty())
     }
 
-    /// One sentence per problem that neither the Node nor [`Driver::firewall`] knows about. `view` is the Node's.
+    /// All problems, the worst first. `view` is the Node's.
     #[must_use]
-    pub fn problems(&self, view: &View) -> Vec<String> {
-        let here = [self.files.problem(), self.discovery.dht_problem(view)];
-        let here = here.into_iter().flatten().chain(self.reach.stream_problems(&self.node));
-        let here = here.chain(self.reach.uplink_problems());
-        let certificates = self.node.certificates().certificate_problems(clock::now());
+    pub fn problems(&self, view: &View) -> Vec<Problem> {
+        let mut problems = self.firewall().map(|firewall| firewall.problems).unwrap_or_default();
+        problems.extend(view.problems.iter().cloned());
+
+        problems.extend(self.files.problem());
+        problems.extend(self.discovery.dht_problem(view));
+        problems.extend(self.reach.stream_problems(&self.node));
+        problems.extend(self.reach.uplink_problems());
+        problems.extend(self.host.problems());
+        problems.extend(self.node.certificates().certificate_problems(clock::now()));
+
         // Only the first few are shown, and many services may fail at once.
-        let services = self.services.problems();
-        here.chain(self.host.problems()).chain(certificates).chain(services).collect()
+        problems.extend(self.services.problems());
+        problems
     }
 
     /// The tunnel of the guest at this position.
@@ -533,9 +540,9 @@ impl Driver {
         self.host.handle_routes(routes);
     }
 
-    /// One sentence about the first uplink that cannot be combined, if there is one.
+    /// The first uplink that cannot be combined, if there is one.
     #[must_use]
-    pub fn uplink_problem(&self) -> Option<String> {
+    pub fn uplink_problem(&self) -> Option<Problem> {
         self.reach.uplink_problems().next()
     }
 

@@ -12,6 +12,7 @@ use overlay::{DhtView, DropReason, Node, PortMappingView, Remote, ShapingParams,
 use platform::clock;
 use platform::udp::Udp;
 use platform::underlay::Underlay;
+use problem::Problem;
 use tokio::task::JoinSet;
 use wire::Candidate;
 
@@ -41,7 +42,7 @@ pub(super) struct Reachability {
     /// The remote addresses of the open streams, by stream number.
     stream_remotes: BTreeMap<u32, StreamAddress>,
     /// Why this machine's URL cannot work.
-    url_problem: Option<String>,
+    url_problem: Option<Problem>,
     shaping: config::Shaping,
     /// The interfaces to combine that have no socket.
     missing_uplinks: Vec<String>,
@@ -115,11 +116,14 @@ impl Reachability {
         self.url_problem.is_some()
     }
 
-    /// One sentence per problem with streams. A failed dial only matters while the node is cut off.
-    pub(super) fn stream_problems(&self, node: &Node) -> impl Iterator<Item = String> {
+    /// The problems with streams. A failed dial only matters while the node is cut off.
+    pub(super) fn stream_problems(&self, node: &Node) -> impl Iterator<Item = Problem> {
         let error =
             self.streams.as_ref().and_then(Streams::dial_error).filter(|_| node.peering().is_cut_off());
-        error.map(|error| format!("This machine {error}.")).into_iter().chain(self.url_problem.clone())
+        error
+            .map(|error| Problem::StreamFailed { reason: error.to_string() })
+            .into_iter()
+            .chain(self.url_problem.clone())
     }
 
     /// The addresses from the configuration that others may dial.
@@ -157,11 +161,9 @@ impl Reachability {
         node.peering_mut().handle_shaping(ShapingParams { is_enabled: self.shaping.enabled, uplinks });
     }
 
-    /// One sentence per uplink that cannot be combined.
-    pub(super) fn uplink_problems(&self) -> impl Iterator<Item = String> {
-        self.missing_uplinks.iter().map(|name| {
-            format!("The interface {name} is missing, so it is not combined: connect it, or correct `shaping.combine`.")
-        })
+    /// One problem for each uplink that cannot be combined.
+    pub(super) fn uplink_problems(&self) -> impl Iterator<Item = Problem> {
+        self.missing_uplinks.iter().map(|name| Problem::UplinkMissing { interface: name.clone() })
     }
 
     /// Updates the Node's list of addresses at which this machine can be dialled, and its uplinks.

@@ -154,9 +154,9 @@ impl KeyRotation {
                 Ok(Rotated::ByAdmin(request.next.node()))
             }
             Err(error) => {
-                let message = format!("the keys were not replaced: {error:#}");
-                tracing::warn!("{message}");
-                Err(CallError::new(CallErrorKind::Precondition, message))
+                let error = CallError::from(error.context("the keys were not replaced"));
+                tracing::warn!("{error}");
+                Err(error)
             }
         };
         let _gone = request.reply.send(result);

@@ -11,6 +11,7 @@ use overlay::{
     HealthCheck, HostedGuest, HostedGuests, Node, PublishError, PublishedService, Sharing, Target, Zone,
 };
 use platform::clock;
+use problem::Problem;
 use wire::Name;
 use wire::record::AdvertisedRoute;
 use wire::service::{Protocol, Version};
@@ -56,7 +57,7 @@ pub struct Services {
     /// Published services that the configuration declares.
     configured: BTreeSet<Identity>,
     /// Declared services that could not be published, with the reason. They are retried.
-    failed: Vec<(config::Service, String)>,
+    failed: Vec<(config::Service, Problem)>,
     /// The mesh addresses of this machine.
     addresses: Vec<IpAddr>,
     /// The mesh addresses of our guests, by name.
@@ -306,13 +307,17 @@ impl Services {
         );
     }
 
-    /// One sentence for each configured service that could not be published, and for each service that cannot be
+    /// One problem for each configured service that could not be published, and for each service that cannot be
     /// proxied or fails its health check. The Node reports names that belong to other members.
-    pub(super) fn problems(&self) -> Vec<String> {
+    pub(super) fn problems(&self) -> Vec<Problem> {
         let failed = self.failed.iter().map(|(_, problem)| problem.clone());
         let unproxied = self.proxy.views().filter_map(|service| {
-            let problem = service.problem?;
-            Some(format!("Service {} cannot be proxied to {}: {problem}.", service.name, service.target))
+            let reason = service.problem?;
+            Some(Problem::ServiceNotProxied {
+                service: service.name.to_string(),
+                target: service.target.to_string(),
+                reason,
+            })
         });
         failed.chain(unproxied).chain(self.proxy.route_problems()).chain(self.health.problems()).collect()
     }
@@ -327,8 +332,10 @@ impl Services {
                 Ok(())
             });
             if let Err(error) = published {
-                let problem =
-                    format!("Service {} from the configuration is not published: {error}.", service.name);
+                let problem = Problem::ServiceNotPublished {
+                    service: service.name.to_string(),
+                    reason: error.to_string(),
+                };
                 tracing::warn!("{problem}");
                 self.failed.push((service, problem));
             }
@@ -577,6 +584,6 @@ impl From<PublishError> for CallError {
             | PublishError::NotShared(_)
             | PublishError::TooMany => CallErrorKind::Precondition,
         };
-        Self::new(kind, error.to_string())
+        Self::of(kind, &error)
     }
 }

@@ -3,7 +3,7 @@
 //! Everything that can fail on this machine is tried before a network is created or an invite is used. For example,
 //! the TUN device is created first.
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail};
 use overlay::limits::OPEN_RANGE_LENGTH_MAX;
 use overlay::state::{Contact, Network, StateFile};
 use overlay::{CommandError, Identity, choose_ipv4_range, choose_large_ipv4_range, found, found_open};
@@ -15,6 +15,7 @@ use super::discovery::dht_settings;
 use super::enrol::{DhtParams, Joined, Transports};
 use super::state::{self, Loaded, store_file};
 use super::{Progress, enrol, http_proxy};
+use crate::error::CallError;
 use crate::host::{self, GuardedHost, consent};
 use crate::stack::{Stack, StackDevice};
 use crate::store::StateDirectory;
@@ -228,16 +229,15 @@ fn check_invite(params: &StartParams, invite: Option<&Invite>) -> Result<()> {
     if let Some(network) = &params.network
         && network.to_ascii_lowercase() != invite.network_name.as_str()
     {
-        bail!("this invite is for network {}, not {network}: leave out --network", invite.network_name);
+        let message = format!("this invite is for network {}, not {network}", invite.network_name);
+        bail!(CallError::precondition(message, "leave out --network"));
     }
     Ok(())
 }
 
 /// An invite that has expired this many minutes ago.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "this invite expired {0} minutes ago by this machine's clock: create a new one with `hopmesh invite`, or set the clock"
-)]
+#[error("this invite expired {0} minutes ago by this machine's clock")]
 pub(crate) struct ExpiredInvite(u64);
 
 fn check_expiry(invite: &Invite) -> Result<()> {
@@ -258,7 +258,8 @@ fn check_membership(params: &StartParams, loaded: &Loaded, invite: Option<&Invit
     }
     match &params.network {
         Some(name) if name.to_ascii_lowercase() != network.name.as_str() => {
-            bail!("this state directory belongs to network {}, not {name}: leave out --network", network.name)
+            let message = format!("this state directory belongs to network {}, not {name}", network.name);
+            bail!(CallError::precondition(message, "leave out --network"))
         }
         Some(_) | None => {}
     }
@@ -276,11 +277,16 @@ fn check_membership(params: &StartParams, loaded: &Loaded, invite: Option<&Invit
 /// Checks that a member's invite is for the network that it is in.
 pub(super) fn check_same_network(network: &Network, invite: &Invite) -> Result<()> {
     let name = &network.name;
-    ensure!(
-        invite.network == network.id(),
-        "the invite is for another network than the one named {name}, of which this machine is a member: to switch, \
-         run `hopmesh --network {name} leave` first; to be in both, use a separate --state-dir"
-    );
+    if invite.network != network.id() {
+        bail!(CallError::precondition(
+            format!(
+                "the invite is for another network than the one named {name}, of which this machine is a member"
+            ),
+            format!(
+                "to switch, run `hopmesh --network {name} leave` first; to be in both, use a separate --state-dir"
+            ),
+        ));
+    }
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, bail};
 use ipnet::IpNet;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -13,6 +13,7 @@ use wire::record::{AdvertisedRoute, ROUTE_OFFERS_MAX};
 use wire::{Candidate, GuestKey, Invite, Record, StreamUrl};
 use zeroize::Zeroizing;
 
+use crate::error::CallError;
 use crate::store::{StateDirectory, StateFile, StoreError};
 use platform::clock;
 
@@ -167,10 +168,10 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
     let network = directory.read(store_file(state::StateFile::Network))?;
     let Some(network) = network else { return Ok(None) };
     let Some(identity) = identity else {
-        bail!(
-            "{} contains a membership but no keys: restore identity.state from a backup, or run `hopmesh leave --force` and join again",
-            directory.path().display()
-        );
+        bail!(CallError::precondition(
+            format!("{} contains a membership but no keys", directory.path().display()),
+            "restore identity.state from a backup, or run `hopmesh leave --force` and join again",
+        ));
     };
     Ok(Some(Loaded {
         network: Network::decode(&network, &identity).map_err(|e| unreadable(directory, "network", e))?,
@@ -249,7 +250,8 @@ fn unreadable(directory: &StateDirectory, file: &str, error: StateError) -> anyh
     } else {
         "if a later version of Hopmesh wrote it, install that version again; otherwise restore it from a backup, or run `hopmesh leave --force` and join again"
     };
-    anyhow!("cannot use {}/{file}.state: {error}; {advice}", directory.path().display())
+    let message = format!("cannot use {}/{file}.state: {error}", directory.path().display());
+    CallError::precondition(message, advice).into()
 }
 
 /// Reads a file that can be rebuilt from other nodes. A damaged one is set aside, and the start continues.

@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use overlay::{HealthCheck, PublishedService, Target};
+use problem::Problem;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -72,7 +73,7 @@ struct Check {
     /// Keeps a late verdict from an aborted task from being attributed to its successor.
     number: u32,
     /// Why the service is unhealthy, and what to do.
-    problem: Mutex<Option<String>>,
+    problem: Mutex<Option<Problem>>,
     shared: Arc<Shared>,
 }
 
@@ -130,8 +131,8 @@ impl Checker {
         self.running.remove(identity);
     }
 
-    /// One sentence for each service that fails its check, except those of guests.
-    pub fn problems(&self) -> impl Iterator<Item = String> {
+    /// One problem for each service that fails its check, except those of guests.
+    pub fn problems(&self) -> impl Iterator<Item = Problem> {
         let checks = self.running.values().map(|(check, _)| check).filter(|check| !check.is_guest);
         checks.filter_map(|check| lock(&check.problem).clone())
     }
@@ -185,12 +186,19 @@ impl Check {
         let result = check(&self.health, &self.at, self.needs_header, &self.shared.dialer).await;
         drop(slot);
         let is_healthy = judge.judge(result.is_ok());
-        let problem = result.err().filter(|_| !is_healthy).map(|failure| self.describe(&failure));
+        let failure = if is_healthy { None } else { result.err() };
+        let problem = failure.as_ref().map(|failure| self.describe(failure));
         let check = &self.health;
-        match &problem {
-            _ if reported.replace(is_healthy) == Some(is_healthy) => {}
-            Some(problem) => tracing::warn!(%check, "{problem}"),
-            None => tracing::info!(service = %self.identity.0, %check, "the service is healthy"),
+        if reported.replace(is_healthy) != Some(is_healthy) {
+            let service = &self.identity.0;
+            match failure.zip(problem.as_ref()) {
+                // Nobody at this machine can repair the server of a guest.
+                Some((failure, _)) if self.is_guest => {
+                    tracing::warn!(%check, "Service {service} is unhealthy ({}).", failure.explain())
+                }
+                Some((_, problem)) => tracing::warn!(%check, "{problem}"),
+                None => tracing::info!(%service, %check, "the service is healthy"),
+            }
         }
         *lock(&self.problem) = problem;
         let verdict = Verdict { identity: self.identity.clone(), is_healthy };
@@ -198,12 +206,8 @@ impl Check {
         let _gone = self.shared.verdicts.send((self.number, verdict)).await;
     }
 
-    fn describe(&self, failure: &CheckFailure) -> String {
+    fn describe(&self, failure: &CheckFailure) -> Problem {
         let (name, version) = &self.identity;
-        if self.is_guest {
-            return format!("Service {name} is unhealthy ({}).", failure.explain());
-        }
-        let option = version.as_ref().map(|version| format!(" --version {version}")).unwrap_or_default();
         let server = match &self.at {
             // No server can listen at the addresses of the node's own stack.
             CheckTarget::Own(addresses) if self.shared.dialer.network().is_userspace() => {
@@ -212,10 +216,11 @@ impl Check {
             CheckTarget::Own(addresses) => addresses.first().map(ToString::to_string).unwrap_or_default(),
             CheckTarget::Target(target) => target.to_string(),
         };
-        format!(
-            "Service {name} is unhealthy ({}): start or repair its server at {server}, or run \
-             `hopmesh unpublish {name}{option}`.",
-            failure.explain()
-        )
+        Problem::ServiceUnhealthy {
+            service: name.to_string(),
+            version: version.as_ref().map(ToString::to_string),
+            server,
+            reason: failure.explain(),
+        }
     }
 }

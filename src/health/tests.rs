@@ -232,6 +232,6 @@ async fn an_unhealthy_replica_is_no_problem_of_the_node() {
         let verdict = checker.next().await;
         checked.extend((!verdict.is_healthy).then_some(verdict.identity));
     }
-    let problems: Vec<String> = checker.problems().collect();
+    let problems: Vec<String> = checker.problems().map(|problem| problem.to_string()).collect();
     assert!(matches!(&problems[..], [only] if only.contains("unpublish db")), "{problems:?}");
 }

@@ -17,14 +17,11 @@ use ipnet::IpNet;
 use minicbor::{Decode, Encode};
 use platform::host::{Host, HostState, KillSwitch};
 use platform::underlay::{Bridge, Reached};
+use problem::Problem;
 use wire::NodeId;
 
 use super::RequestError;
 use crate::store::{StateDirectory, StateFile, StoreError};
-
-/// The problem of a kill switch whose saved choice cannot be read.
-const CHOICE_LOST: &str = "The kill switch blocks all traffic outside the mesh, because exit.state is damaged or cannot \
-    be read: run `hopmesh exit use NODE`, or `hopmesh exit use none`.";
 
 /// The file is precious: the choice cannot be recovered from elsewhere, and without it, a reboot would open the kill
 /// switch. The file is absent if no exit is chosen, so that damage cannot close the kill switch in that case. Older
@@ -190,8 +187,8 @@ impl Exit {
         Ok(())
     }
 
-    pub(super) fn problem(&self) -> Option<String> {
-        (self.saved == Saved::Unreadable).then(|| CHOICE_LOST.to_owned())
+    pub(super) fn problem(&self) -> Option<Problem> {
+        (self.saved == Saved::Unreadable).then_some(Problem::ExitChoiceLost)
     }
 }
 

@@ -9,6 +9,7 @@ use platform::firewall::Needs;
 use platform::host::{Feature, Host, HostError, HostState, ServiceRedirect, everything};
 use platform::listeners::{self, IncomingConnection};
 use platform::underlay::{Bridge, Underlay};
+use problem::Problem;
 use tokio::sync::oneshot;
 use wire::record::AdvertisedRoute;
 use wire::{Claims, NodeId};
@@ -615,8 +616,7 @@ impl HostManager {
         if self.desired.routes.wanted.served.is_empty() { vec![] } else { self.host.status().refused_routes }
     }
 
-    /// One sentence per problem.
-    pub(crate) fn problems(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
         self.desired.names.problems().chain(self.host.status().problems).chain(self.desired.exit.problem())
     }
 }

@@ -11,6 +11,7 @@ use ipnet::IpNet;
 use overlay::{HostAddresses, Node};
 use platform::dns::HAS_LOOPBACK_RANGE;
 use platform::host::{ContainerDns, PortRedirect, ResolverPlan, SHORT_NAMES_LABEL, Zone};
+use problem::Problem;
 use tokio::sync::mpsc;
 use wire::address::ipv6_prefix;
 use wire::credential::{Admission, Claims};
@@ -33,7 +34,7 @@ pub(super) struct NameService {
     unbound: Option<Dns>,
     resolver: Resolver,
     /// Why the server is not running.
-    problem: Option<String>,
+    problem: Option<Problem>,
     /// Whether the host should send us queries for all names, not only for mesh names.
     pub(super) resolves_all_names: bool,
     /// Where queries for names outside the mesh go, and for which clients. It outlives a restart of the server.
@@ -98,7 +99,7 @@ impl NameService {
             Ok(server) if self.settings.enabled => self.server = Some(server),
             Ok(server) => self.unbound = Some(server.dns),
             Err(error) => {
-                let problem = format!("The DNS server is not running: {error}.");
+                let problem = Problem::DnsServerFailed { reason: error.to_string() };
                 tracing::warn!("{problem}");
                 self.problem = Some(problem);
             }
@@ -256,9 +257,8 @@ impl NameService {
         Some(NameServiceView { domain: domain.clone(), listen, host })
     }
 
-    /// One sentence per problem.
-    pub(super) fn problems(&self) -> impl Iterator<Item = String> {
+    pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
         let unbound = self.server.iter().flat_map(|server| server.dns.problems());
-        unbound.map(|problem| format!("{problem}.")).chain(self.problem.clone())
+        unbound.cloned().chain(self.problem.clone())
     }
 }

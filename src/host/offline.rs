@@ -2,13 +2,15 @@
 
 use std::path::Path;
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
+use platform::advice::privileged;
 use platform::host::{Host, HostState};
 use platform::paths::{DEFAULT_NETWORK, Paths};
 use platform::underlay::Underlay;
 
 use super::exit::{Exit, may_be_chosen};
 use crate::driver::state;
+use crate::error::CallError;
 use crate::store::{StateDirectory, StoreError};
 
 /// A host whose kill switch is in place, before there is a Node.
@@ -108,14 +110,15 @@ pub(crate) async fn give_up_system(directory: &StateDirectory) -> anyhow::Result
     let mut host = platform::system_host();
     if let Some(kill_switch) = load_exit(directory).kill_switch(None) {
         let _needs_root = host.close_kill_switch(&kill_switch).await;
-        bail!(
-            "this machine uses an exit, which in userspace would cover only the proxy: run `sudo hopmesh exit use none` \
-             first, or start the node with a TUN device"
-        );
+        bail!(CallError::precondition(
+            "this machine uses an exit, which in userspace would cover only the proxy",
+            format!("run {} first, or start the node with a TUN device", privileged("hopmesh exit use none")),
+        ));
     }
     undo_changes(&mut *host, directory, false).await.map_err(|error| {
-        anyhow!(
-            "the last run with a TUN device has left changes ({error:#}): run `sudo hopmesh restore-host` first"
+        CallError::precondition(
+            format!("the last run with a TUN device has left changes ({error:#})"),
+            format!("run {} first", privileged("hopmesh restore-host")),
         )
     })?;
     tracing::warn!(

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 use wire::{Invite, Name};
 
-use super::error::{parse, without_commands};
+use super::error::parse;
 use super::limits::{REJOIN_INTERVAL, REJOIN_WAIT};
 use super::{ControlThread, Error, Node, Result};
 use crate::driver::{self, Launch, StartParams};
@@ -73,10 +73,7 @@ impl Builder {
     /// [`Error::Join`] if the invite is refused. [`Error::Unavailable`] if no member answers, which can take two minutes.
     /// [`Error::InUse`] if the name is taken; a node in memory first waits 12 seconds for its previous run to disappear.
     pub async fn join(self, invite: impl AsRef<str>) -> Result<Node> {
-        let invite = invite
-            .as_ref()
-            .parse::<Invite>()
-            .map_err(|error| Error::InvalidInput(without_commands(&error.to_string())))?;
+        let invite = invite.as_ref().parse::<Invite>().map_err(Error::of_invite)?;
         let launch = Launch::Join(Box::new(invite));
         let deadline = Instant::now() + REJOIN_WAIT;
         loop {

@@ -16,7 +16,6 @@ use tokio::time::sleep;
 use wire::Name;
 use wire::service::Version;
 
-use super::error::without_commands;
 use super::limits::ENROLMENT_GRACE;
 use super::{Error, Result};
 use crate::dial::Dialer;
@@ -194,7 +193,7 @@ async fn run(
     let shutdown = if erases_keys { Shutdown::Leave } else { Shutdown::Down };
     if let Err(error) = driver.close(shutdown).await.finish() {
         tracing::error!("{error:#}");
-        failure.get_or_init(|| Failure::System(without_commands(&format!("{error:#}"))));
+        failure.get_or_init(|| Failure::System(crate::CallError::from(error).message));
     }
 }
 

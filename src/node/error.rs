@@ -5,15 +5,13 @@ use std::io;
 use std::str::FromStr;
 
 use overlay::JoinError;
+use wire::InviteError;
 use wire::enrolment::EnrolmentRefusal;
 
 use crate::driver::ExpiredInvite;
 use crate::driver::enrol::Unanswered;
 use crate::error::{CallError, CallErrorKind};
 use crate::store::StoreError;
-
-/// Marks advice that only a user of the command line can follow.
-const COMMAND_MARKS: [&str; 4] = ["`hopmesh ", "run hopmesh", "the command", " --"];
 
 /// The result of a call to this library.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -66,30 +64,40 @@ pub enum Error {
 
 impl Error {
     pub(super) fn of_start(error: anyhow::Error) -> Self {
-        let message = without_commands(&format!("{error:#}"));
         if matches!(error.downcast_ref(), Some(StoreError::AlreadyRunning(_))) {
-            Self::InUse("another node is using the state directory: give each node its own".to_owned())
-        } else if error.is::<ExpiredInvite>() {
-            Self::Join(message)
-        } else {
-            Self::Start(message)
+            return Self::InUse(
+                "another node is using the state directory: give each node its own".to_owned(),
+            );
         }
+
+        let variant = if error.is::<ExpiredInvite>() { Self::Join } else { Self::Start };
+        variant(CallError::from(error).message)
     }
 
     pub(super) fn of_join(error: anyhow::Error) -> Self {
         use EnrolmentRefusal::{Crowded, Full, NameTaken, NeedsAdmin, Revoked, Unable};
-        let message = without_commands(&format!("{error:#}"));
-        match error.downcast_ref() {
-            Some(JoinError::Refused(NameTaken)) => Self::InUse(message),
-            Some(JoinError::Refused(Revoked)) => Self::Revoked,
-            Some(JoinError::Refused(Crowded | Full | NeedsAdmin | Unable)) => Self::Unavailable(message),
-            None if error.is::<Unanswered>() => Self::Unavailable(message),
-            Some(_) | None => Self::Join(message),
-        }
+
+        let variant = match error.downcast_ref() {
+            Some(JoinError::Refused(Revoked)) => return Self::Revoked,
+            Some(JoinError::Refused(NameTaken)) => Self::InUse,
+            Some(JoinError::Refused(Crowded | Full | NeedsAdmin | Unable)) => Self::Unavailable,
+            None if error.is::<Unanswered>() => Self::Unavailable,
+            Some(_) | None => Self::Join,
+        };
+        variant(CallError::from(error).message)
     }
 
-    pub(super) fn of_call(CallError { kind, message }: CallError) -> Self {
-        let message = without_commands(&message);
+    pub(super) fn of_invite(error: InviteError) -> Self {
+        Self::InvalidInput(match error {
+            InviteError::NotAnInvite => {
+                "this is not an invite: pass the whole line that an admin has created".to_owned()
+            }
+            InviteError::Damaged | InviteError::Version => error.to_string(),
+        })
+    }
+
+    /// Omits the remedy, which only a user of the command line can follow.
+    pub(super) fn of_call(CallError { kind, message, .. }: CallError) -> Self {
         match kind {
             CallErrorKind::InvalidArgument => Self::InvalidInput(message),
             CallErrorKind::NotFound => Self::NotFound(message),
@@ -127,14 +135,6 @@ impl From<Error> for io::Error {
         };
         Self::new(kind, error)
     }
-}
-
-/// Cuts a message that `hopmeshd` shares before its first clause about the command line. Such messages state the fact first.
-pub(super) fn without_commands(message: &str) -> String {
-    let mark = COMMAND_MARKS.iter().filter_map(|mark| message.find(mark)).min();
-    let clause =
-        mark.and_then(|mark| [": ", "; ", ". "].iter().filter_map(|end| message[..=mark].rfind(end)).max());
-    message[..clause.unwrap_or(message.len())].to_owned()
 }
 
 /// Parses an argument. The error repeats it, so it must not be a secret.

@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use arc_swap::ArcSwap;
 use ipnet::{IpNet, Ipv6Net};
+use problem::Problem;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use wire::address::is_internet;
@@ -32,15 +33,10 @@ impl ServedRoutes {
         self.0.store(routes.into());
     }
 
-    /// One sentence for each route that was advertised while the node had a TUN device, and needs one.
-    pub(super) fn problems(&self) -> Vec<String> {
+    /// One problem for each route that was advertised while the node had a TUN device, and needs one.
+    pub(super) fn problems(&self) -> Vec<Problem> {
         let routes = self.0.load();
-        let problem = |route: &AdvertisedRoute| {
-            let prefix = route.prefix;
-            format!(
-                "The route to {prefix} does not work with --userspace: advertise it again without --no-snat."
-            )
-        };
+        let problem = |route: &AdvertisedRoute| Problem::RouteNeedsTun { prefix: route.prefix.to_string() };
         routes.iter().filter(|route| !route.is_masqueraded).map(problem).collect()
     }
 

@@ -51,6 +51,7 @@ use std::time::Duration;
 use overlay::{Certificate, PublishedService, Target};
 use platform::doctor::advice::{NO_REDIRECT, list_port_users};
 use platform::host::ServiceRedirect;
+use problem::Problem;
 use tokio::sync::Semaphore;
 use wire::Name;
 use wire::record::AdvertisedRoute;
@@ -324,8 +325,8 @@ impl ServiceProxy {
         }
     }
 
-    /// One sentence for each route that the gateway cannot serve.
-    pub(crate) fn route_problems(&self) -> Vec<String> {
+    /// One problem for each route that the gateway cannot serve.
+    pub(crate) fn route_problems(&self) -> Vec<Problem> {
         self.served.problems()
     }
 

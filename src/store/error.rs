@@ -1,9 +1,10 @@
-//! Errors of the state directory. Each message contains a solution.
+//! Errors of the state directory. `error::remedy` has the solutions that need the command line.
 
 use std::io;
 use std::io::ErrorKind::{NotADirectory, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
 use std::path::{Path, PathBuf};
 
+use platform::advice::{SEE_KERNEL_LOG, restrict_access};
 use platform::lock::LockError;
 
 use super::frame::Damage;
@@ -15,10 +16,10 @@ pub enum StoreError {
     #[error(transparent)]
     AlreadyRunning(LockError),
     /// The path, or a parent of it, is a file.
-    #[error("{0} is not a directory: choose another --state-dir")]
+    #[error("{0} is not a directory")]
     NotADirectory(PathBuf),
     /// The directory or a file in it belongs to another user.
-    #[error("{path} belongs to user {owner}, but hopmesh runs as user {us}: {}", gain_access(*.us))]
+    #[error("{path} belongs to user {owner}, but hopmesh runs as user {us}")]
     WrongOwner {
         /// The directory or file.
         path: PathBuf,
@@ -28,7 +29,7 @@ pub enum StoreError {
         us: u32,
     },
     /// Other users can access the directory or file, which contains keys.
-    #[error("{path} is accessible to other users (mode {mode:03o}): run `chmod {wanted:o} {path}`")]
+    #[error("{path} is accessible to other users (mode {mode:03o}): {}", restrict_access(.path, *.wanted))]
     TooOpen {
         /// The directory or file.
         path: PathBuf,
@@ -38,13 +39,13 @@ pub enum StoreError {
         wanted: u32,
     },
     /// Permissions or a read-only file system prevent writing to the path.
-    #[error("{0} is not writable: {1}; {remedy}", remedy = unlock(.1))]
+    #[error("{0} is not writable: {1}{remedy}", remedy = unlock(.1))]
     Unwritable(PathBuf, #[source] io::Error),
     /// The disk or the quota is full. The previous content is kept.
     #[error("no space is left to write {0}: free some; the previous state is kept")]
     Full(PathBuf),
     /// The content of the file differs from what was written.
-    #[error("{path} is damaged ({damage}): {}", advice(*.is_precious))]
+    #[error("{path} is damaged ({damage}){}", advice(*.is_precious))]
     Corrupt {
         /// The file.
         path: PathBuf,
@@ -65,31 +66,19 @@ pub enum StoreError {
     #[error("{0} would have {1} bytes, which is too large for a state file")]
     TooLarge(PathBuf, usize),
     /// Any other system error at the path.
-    #[error("cannot use {0}: {1}; check `dmesg` for the reason")]
+    #[error("cannot use {0}: {1}{SEE_KERNEL_LOG}")]
     Os(PathBuf, #[source] io::Error),
 }
 
 fn advice(is_precious: bool) -> &'static str {
-    if is_precious {
-        "restore it from a backup, or run `hopmesh leave --force` and join again with a new invite"
-    } else {
-        "move it away, and hopmesh creates a new one"
-    }
-}
-
-fn gain_access(us: u32) -> &'static str {
-    if us == 0 {
-        "run hopmesh as that user, or change the owner with `chown`"
-    } else {
-        "run hopmesh with sudo; if this is its service, change the owner with `chown`; --userspace starts a node of your own"
-    }
+    if is_precious { "" } else { ": move it away, and hopmesh creates a new one" }
 }
 
 fn unlock(source: &io::Error) -> &'static str {
     if source.kind() == ReadOnlyFilesystem {
-        "remount it writable (`mount -o remount,rw`), and check `dmesg` to see whether the disk is damaged"
+        "; remount it writable (`mount -o remount,rw`), and check `dmesg` to see whether the disk is damaged"
     } else {
-        "run hopmesh with sudo, start it with --userspace, or choose another --state-dir"
+        ""
     }
 }
 

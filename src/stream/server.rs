@@ -4,6 +4,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
+use problem::Problem;
 use tokio::net::TcpListener;
 use wire::StreamUrl;
 use wire::address::is_local;
@@ -22,10 +23,10 @@ pub struct StreamServer {
 }
 
 impl StreamServer {
-    /// Listens as the configuration says, or else on the number of the UDP port. Also returns a sentence for the operator
+    /// Listens as the configuration says, or else on the number of the UDP port. Also returns the problem
     /// if the URL cannot work.
     #[must_use]
-    pub fn configured(settings: &config::Stream, udp_port: u16) -> (Option<Self>, Option<String>) {
+    pub fn configured(settings: &config::Stream, udp_port: u16) -> (Option<Self>, Option<Problem>) {
         let Some(url) = settings.served_url() else {
             return (Self::on_port(settings.listen.unwrap_or(udp_port), udp_port), None);
         };
@@ -118,19 +119,12 @@ fn is_nearby(remote: SocketAddr, local: Option<SocketAddr>) -> bool {
     is_local(remote.ip()) || local.is_some_and(|local| local.ip().to_canonical() == remote.ip())
 }
 
-/// Explains why `url` cannot be served on `port`, and what to do.
-fn problem(url: &StreamUrl, port: u16, other_port: u16, error: &io::Error) -> String {
-    let failure = format!("Cannot accept streams for {url} on TCP port {port}");
-    if error.kind() != io::ErrorKind::AddrInUse || port != url.server().port {
-        return format!(
-            "{failure}: {error}; set `stream.listen` to another port, and forward the URL to it."
-        );
+/// Why `url` cannot be served on `port`.
+fn problem(url: &StreamUrl, port: u16, free_port: u16, error: &io::Error) -> Problem {
+    let has_web_server = error.kind() == io::ErrorKind::AddrInUse && port == url.server().port;
+    if has_web_server {
+        Problem::StreamPortInUse { url: url.to_string(), path: url.path().to_owned(), port, free_port }
+    } else {
+        Problem::StreamPortUnavailable { url: url.to_string(), port, reason: error.to_string() }
     }
-    let path = url.path();
-    format!(
-        "{failure}, because another program uses it: set `stream.listen = {other_port}`, and let your web server forward \
-         the URL. Caddy: `reverse_proxy {path} 127.0.0.1:{other_port}`. nginx: `location = {path} {{ proxy_pass \
-         http://127.0.0.1:{other_port}; proxy_http_version 1.1; proxy_set_header Upgrade $http_upgrade; proxy_set_header \
-         Connection upgrade; proxy_set_header X-Forwarded-For $remote_addr; }}`."
-    )
 }

@@ -165,7 +165,7 @@ async fn a_taken_port_of_the_url_is_explained_and_a_reverse_proxy_may_open_many_
     let web_server = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).await.unwrap();
     let settings = settings(web_server.local_addr().unwrap().port());
     let (_, problem) = StreamServer::configured(&settings, 0);
-    assert!(problem.unwrap().contains("`reverse_proxy /a 127.0.0.1:0`"));
+    assert!(problem.unwrap().to_string().contains("`reverse_proxy /a 127.0.0.1:0`"));
     let settings = behind_web_server(web_server);
     let (server, problem) = StreamServer::configured(&settings, 0);
     assert_eq!(problem, None);

@@ -34,6 +34,7 @@ const fn above(name: &'static str, folder: &'static str, may: &'static [&'static
 /// All crates of the workspace. Add new crates here first.
 pub(crate) const CRATES: &[Crate] = &[
     below("hopmesh-wire", "wire", &[]),
+    below("hopmesh-problem", "problem", &["hopmesh-wire"]),
     below("hopmesh-nat", "nat", &["hopmesh-wire"]),
     below("hopmesh-routing", "routing", &["hopmesh-wire"]),
     below("hopmesh-registry", "registry", &["hopmesh-wire"]),
@@ -49,6 +50,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-routing",
             "hopmesh-shaper",
             "hopmesh-wire",
+            "hopmesh-problem",
         ],
     ),
     below("hopmesh-config", "config", &["hopmesh-wire"]),
@@ -76,7 +78,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-work-runtime",
         ],
     ),
-    above("hopmesh-api", "api", &["hopmesh-platform"]),
+    above("hopmesh-api", "api", &["hopmesh-platform", "hopmesh-problem"]),
     above("hopmesh-sdk", "api/sdk", &["hopmesh-api", "hopmesh-platform", "hopmesh-wire"]),
     below("hopmesh-hub-engine", "addons/hub/engine", &[]),
     below("hopmesh-hub-broker", "addons/hub/broker", &["hopmesh-hub-engine"]),
@@ -94,10 +96,17 @@ pub(crate) const CRATES: &[Crate] = &[
     above(
         "hopmesh",
         "src",
-        &["hopmesh-config", "hopmesh-overlay", "hopmesh-platform", "hopmesh-policy", "hopmesh-wire"],
+        &[
+            "hopmesh-config",
+            "hopmesh-overlay",
+            "hopmesh-platform",
+            "hopmesh-policy",
+            "hopmesh-wire",
+            "hopmesh-problem",
+        ],
     ),
     above("hopmesh-python", "python", &["hopmesh"]),
-    above("hopmesh-platform", "platform", &["hopmesh-wire"]),
+    above("hopmesh-platform", "platform", &["hopmesh-wire", "hopmesh-problem"]),
     above(
         "hopmesh-cmdline",
         "api/cmdline",
@@ -116,6 +125,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-platform",
             "hopmesh-sdk",
             "hopmesh-wire",
+            "hopmesh-problem",
         ],
     ),
     above(

@@ -11,6 +11,7 @@ mod claims;
 mod documents;
 mod graph;
 mod links;
+mod problems;
 mod ranges;
 mod renames;
 mod retries;

@@ -203,31 +203,27 @@ pub enum Answer {
 pub enum EnrolmentRefusal {
     /// Other machines have used the invite as often as it allows.
     #[n(0)]
-    #[error("this invite was already used: create another with `hopmesh invite`")]
+    #[error("this invite was already used")]
     Used,
     /// The invite has expired by the responder's clock.
     #[n(1)]
-    #[error("this invite has expired: create another with `hopmesh invite`")]
+    #[error("this invite has expired")]
     Expired,
     /// Another node has this name.
     #[n(2)]
-    #[error(
-        "the name is taken in this network: choose another with --node-name; a name that the access policy uses must be in the invite"
-    )]
+    #[error("the name is taken in this network")]
     NameTaken,
     /// The address promised by the invite is taken, or the range is full.
     #[n(3)]
-    #[error(
-        "the address is taken, or the network's range is full: create another invite with a different --address"
-    )]
+    #[error("the address is taken, or the network's range is full")]
     AddressTaken,
     /// The node was revoked from this network.
     #[n(4)]
-    #[error("this machine was revoked: remove its old keys with `hopmesh leave`, then join again")]
+    #[error("this machine was revoked")]
     Revoked,
     /// The responder could not write its state, or is no longer an admin.
     #[n(5)]
-    #[error("the machine that created the invite cannot enrol anyone now: check `hopmesh status` there")]
+    #[error("the machine that created the invite cannot enrol anyone now")]
     Unable,
     /// An admin has closed the open network.
     #[n(6)]

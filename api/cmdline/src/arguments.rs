@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use config::HostPort;
+use platform::advice::ROOT;
 
 /// The default address of `dht-node`, with the port of BitTorrent's DHT.
 const DHT_LISTEN: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 6881);
@@ -42,7 +43,8 @@ pub struct StartOptions {
     /// Run the node in the foreground, even if the service is installed
     #[arg(long)]
     pub foreground: bool,
-    /// Run the node without root or a TUN device; programs reach the mesh through a proxy
+    #[arg(help = format!("Run the node without {ROOT} or a TUN device; programs reach the mesh through a proxy"))]
+    #[expect(missing_docs, reason = "its help depends on the system")]
     #[arg(long)]
     pub userspace: bool,
 }

@@ -16,8 +16,24 @@ pub struct Configuration {
     pub settings: Settings,
 }
 
-/// The words in the error for a file that this user may not read.
-pub const NO_PERMISSION: &str = "this user may not read it";
+/// Why the configuration cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ConfigError {
+    /// This user may not read the file.
+    #[error(
+        "cannot read configuration {0}: this user may not read it; for the service, give it the group hopmesh and mode 0640"
+    )]
+    NotPermitted(PathBuf),
+    /// The file cannot be read, for the reason in the second field.
+    #[error("cannot read configuration {0}: {1}")]
+    Unreadable(PathBuf, String),
+    /// The file has the mistake in the second field.
+    #[error("in configuration {0}: {1}")]
+    Invalid(PathBuf, String),
+    /// An environment variable has this mistake.
+    #[error("in the environment: {0}")]
+    InvalidVariable(String),
+}
 
 /// The file from the command line, which must exist, or else the network's own file.
 #[derive(Debug, Clone, Default)]
@@ -43,22 +59,22 @@ impl ConfigFile {
     /// Reads the file, and then the keys in the environment. The network's own file need not exist.
     ///
     /// # Errors
-    /// A message for the user.
-    pub fn read(&self) -> Result<Configuration, String> {
-        let path = self.path.display();
-        let text = match fs::read_to_string(&self.path) {
+    /// [`ConfigError`].
+    pub fn read(&self) -> Result<Configuration, ConfigError> {
+        let path = self.path.clone();
+        let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound && !self.is_required => String::new(),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                return Err(format!(
-                    "cannot read configuration {path}: {NO_PERMISSION}; for the service, give it the group hopmesh and mode 0640"
-                ));
+                return Err(ConfigError::NotPermitted(path));
             }
-            Err(error) => return Err(format!("cannot read configuration {path}: {error}")),
+            Err(error) => return Err(ConfigError::Unreadable(path, error.to_string())),
         };
-        config::parse(&text).map_err(|error| format!("in configuration {path}: {error}"))?;
+
+        // The file is parsed alone first, so that an error names the right source.
+        config::parse(&text).map_err(|error| ConfigError::Invalid(path, error.to_string()))?;
         let settings = config::parse_with_variables(&text, &variables())
-            .map_err(|error| format!("in the environment: {error}"))?;
+            .map_err(|error| ConfigError::InvalidVariable(error.to_string()))?;
         Ok(Configuration { text, settings })
     }
 }

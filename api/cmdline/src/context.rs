@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use config::Mode;
+use platform::advice::SUDO;
 use platform::paths::{self, default_network};
 use platform::user_dirs::{UserDirs, is_own};
 use sdk::{Line, Paths, Screen};
@@ -161,10 +162,10 @@ impl<'w> Context<'w> {
     /// A command line with sudo for the same network. Root does not look for a node in the user's directories.
     pub fn sudo_line(&self, command: &str) -> String {
         if self.user_dirs.is_none() {
-            return format!("sudo {}", self.command_line(command));
+            return format!("{SUDO}{}", self.command_line(command));
         }
         format!(
-            "sudo hopmesh --network {} --state-dir {} {command}",
+            "{SUDO}hopmesh --network {} --state-dir {} {command}",
             self.network(),
             quoted(&self.paths.state_dir)
         )

@@ -3,7 +3,6 @@
 use std::io::{self, Write};
 
 use clap::error::ErrorKind;
-use platform::advice;
 use platform::service::journal;
 use sdk::clean;
 
@@ -53,7 +52,7 @@ impl Failure {
 /// Prints `hopmesh: MESSAGE` to standard error, and an object to standard output if JSON was requested. Write errors
 /// are ignored, because there is no other place to report them.
 fn print_error(message: &str, more: &str, json: bool, out: &mut dyn Write, err: &mut dyn Write) {
-    let message = clean(&advice::adapt(message));
+    let message = clean(message);
     let _lost = write!(err, "{}hopmesh: {message}\n{more}", journal::error_prefix());
     if json {
         let _lost = writeln!(out, "{}", serde_json::json!({ "error": message }));
@@ -63,7 +62,7 @@ fn print_error(message: &str, more: &str, json: bool, out: &mut dyn Write, err: 
 fn report_parser(error: &clap::Error, json: bool, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
     let rendered = error.render();
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
-        let _lost = write!(out, "{}", advice::adapt(&rendered.to_string()));
+        let _lost = write!(out, "{rendered}");
         return 0;
     }
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {

@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 use std::rc::Rc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use platform::advice::BECOME_OPERATOR;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -88,7 +89,7 @@ impl Caller {
     /// # Errors
     /// For all other users.
     pub fn require_operator(&self) -> Result<()> {
-        ensure!(self.is_operator, "this user may not do that: use sudo, or join the group hopmesh");
+        ensure!(self.is_operator, "this user may not do that: {BECOME_OPERATOR}");
         Ok(())
     }
 

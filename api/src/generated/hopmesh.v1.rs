@@ -1119,6 +1119,9 @@ pub struct StatusReply {
     /// Current problems: one sentence each, with the solution.
     #[prost(string, repeated, tag = "9")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same problems as data; empty in replies of version 0.2.
+    #[prost(message, repeated, tag = "29")]
+    pub problem_details: ::prost::alloc::vec::Vec<Problem>,
     /// The DNS server for mesh names; absent if it does not run.
     #[prost(message, optional, tag = "10")]
     pub dns: ::core::option::Option<DnsServer>,
@@ -1164,6 +1167,34 @@ pub struct StatusReply {
     /// The newest version that a member runs; absent unless it is newer than this daemon.
     #[prost(message, optional, tag = "28")]
     pub newer_version: ::core::option::Option<NewerVersion>,
+}
+/// A condition that the owner of the machine should know about. docs/reference/problems.md lists them all.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Problem {
+    /// Stable name of its kind, such as no-peer-answers.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub code: ::prost::alloc::string::String,
+    /// How serious it is.
+    #[prost(enumeration = "Severity", tag = "2")]
+    #[serde(serialize_with = "crate::json::name::<Severity, _>")]
+    #[serde(deserialize_with = "crate::json::number::<Severity, _>")]
+    pub severity: i32,
+    /// Its details, by name. A list or an object is written as JSON.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub fields: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// What is wrong, in whole sentences. The words may change.
+    #[prost(string, tag = "4")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub summary: ::prost::alloc::string::String,
+    /// What to do, in whole sentences; empty if the summary quotes a message of the system.
+    #[prost(string, tag = "5")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub remedy: ::prost::alloc::string::String,
 }
 /// A version of Hopmesh. Members report their versions themselves, so it need not exist.
 #[derive(serde::Serialize)]
@@ -1671,6 +1702,9 @@ pub struct NetcheckReply {
     /// Current problems: one sentence each, with the solution.
     #[prost(string, repeated, tag = "14")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same problems as data; empty in replies of version 0.2.
+    #[prost(message, repeated, tag = "21")]
+    pub problem_details: ::prost::alloc::vec::Vec<Problem>,
     /// The prefix through which this machine reaches IPv4 addresses; present only in a network with just IPv6 and NAT64.
     #[prost(string, optional, tag = "20")]
     pub nat64_prefix: ::core::option::Option<::prost::alloc::string::String>,
@@ -1950,6 +1984,39 @@ pub struct SpeedtestReply {
     /// Bytes of payload that have arrived since then.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
+}
+/// How serious a problem is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Severity {
+    /// Unknown.
+    Unspecified = 0,
+    /// The node works, but less well, or not for long.
+    Warning = 1,
+    /// Something does not work.
+    Error = 2,
+}
+impl Severity {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SEVERITY_UNSPECIFIED",
+            Self::Warning => "SEVERITY_WARNING",
+            Self::Error => "SEVERITY_ERROR",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SEVERITY_UNSPECIFIED" => Some(Self::Unspecified),
+            "SEVERITY_WARNING" => Some(Self::Warning),
+            "SEVERITY_ERROR" => Some(Self::Error),
+            _ => None,
+        }
+    }
 }
 /// Why packets take their path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -13202,6 +13269,15 @@ impl crate::Named for ExitState {
             Self::NotAnExit => "not-an-exit",
             Self::Removed => "removed",
             Self::Idle => "idle",
+        }
+    }
+}
+impl crate::Named for Severity {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "unknown",
+            Self::Warning => "warning",
+            Self::Error => "error",
         }
     }
 }

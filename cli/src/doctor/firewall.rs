@@ -5,6 +5,9 @@ use platform::firewall::{self, Audience, Findings, Needs};
 
 use super::{Outcome, port};
 
+/// The code of the problems that a firewall causes.
+const FIREWALL_CODE: &str = "firewall-drops";
+
 /// Evaluates the rules as they are now. A user who may not read them gets the daemon's result.
 pub(super) fn check(status: &api::StatusReply) -> Outcome {
     let outcome = inspect(status).map_or_else(Outcome::skipped, |(found, audience)| found.outcome(audience));
@@ -22,9 +25,14 @@ pub(crate) fn add_legacy_problems(status: &mut api::StatusReply) {
         && let Ok((findings, audience)) = inspect(status)
         && let Some(reported) = &mut status.firewall
     {
+        let found = findings.problems(audience);
+
         status.problems.retain(|problem| !reported.problems.contains(problem));
-        reported.problems = findings.problems(audience);
+        reported.problems = found.iter().map(ToString::to_string).collect();
         status.problems.splice(..0, reported.problems.clone());
+
+        status.problem_details.retain(|problem| problem.code != FIREWALL_CODE);
+        status.problem_details.splice(..0, found.iter().map(api::Problem::from));
     }
 }
 

@@ -22,9 +22,10 @@ use std::cmp::Reverse;
 
 use api::ConnectError;
 use clap::Args;
-use cmdline::configuration::ConfigFile;
+use cmdline::configuration::{ConfigError, ConfigFile};
 use cmdline::{Context, Failure};
 use config::Settings;
+use platform::advice::SUDO;
 use platform::inspect;
 use platform::outcome::Outcome;
 use sdk::Paths;
@@ -36,8 +37,8 @@ use crate::text::{Line, Screen, Table, Tone};
 
 /// Check this machine for problems: device, permissions, clock, files, port, firewall, routes, names
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh doctor\n  sudo hopmesh doctor --json | jq .checks\n\n\
-    The command changes nothing. It can check more as root, and also works without a running daemon.")]
+#[command(after_help = format!("Example:\n  hopmesh doctor\n  {SUDO}hopmesh doctor --json | jq .checks\n\n\
+    The command changes nothing. It can check more as root, and also works without a running daemon."))]
 pub(crate) struct Doctor {}
 
 impl Doctor {
@@ -64,7 +65,7 @@ pub(crate) struct Inputs {
     pub(crate) program: String,
     pub(crate) paths: Paths,
     /// The configuration, or why it cannot be read.
-    pub(crate) settings: Result<Settings, String>,
+    pub(crate) settings: Result<Settings, ConfigError>,
     /// Process ID and user ID of the daemon. `None` if it is not running or this user cannot reach its socket.
     pub(crate) daemon: Option<(u32, u32)>,
     /// Whether the daemon was reached, with its answers.
@@ -118,7 +119,10 @@ impl Inputs {
 }
 
 /// Collects the input of the checks, including the daemon's responses.
-pub(crate) fn inputs(context: &Context<'_>, settings: Result<Settings, String>) -> Result<Inputs, Failure> {
+pub(crate) fn inputs(
+    context: &Context<'_>,
+    settings: Result<Settings, ConfigError>,
+) -> Result<Inputs, Failure> {
     Ok(Inputs {
         network: context.network().to_owned(),
         program: context.program(),

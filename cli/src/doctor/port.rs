@@ -1,6 +1,7 @@
 //! Checks which process uses our UDP port.
 
-use cmdline::configuration::NO_PERMISSION;
+use cmdline::configuration::ConfigError;
+use platform::advice::PRIVILEGES;
 use platform::doctor::advice;
 use platform::inspect;
 
@@ -28,11 +29,14 @@ pub(super) fn check(inputs: &Inputs) -> Outcome {
                 "the daemon does not report its port, and the configuration does not set one",
             );
         }
-        (None, Err(why)) if why.contains(NO_PERMISSION) => {
-            return Outcome::skipped("reading the configuration needs sudo");
+        (None, Err(ConfigError::NotPermitted(_))) => {
+            return Outcome::skipped(format!("reading the configuration needs {PRIVILEGES}"));
         }
         (None, Err(why)) => {
-            return Outcome::failed(why, "correct the configuration: `config/example.toml` lists every key");
+            return Outcome::failed(
+                why.to_string(),
+                "correct the configuration: `config/example.toml` lists every key",
+            );
         }
     };
     match inspect::udp_sockets(port) {

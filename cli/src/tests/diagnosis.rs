@@ -55,6 +55,7 @@ fn netcheck() -> api::NetcheckReply {
         nat64_prefix: None,
         web_access: Some(api::WebAccess { members: vec![text("b")] }),
         problems: vec![text("The NAT is hard: do something.")],
+        problem_details: vec![],
     }
 }
 
@@ -134,6 +135,7 @@ fn netcheck_as_json() {
             "nat64_prefix": null,
             "web_access": { "members": ["b"] },
             "problems": ["The NAT is hard: do something."],
+        "problem_details": [],
         })
     );
 }

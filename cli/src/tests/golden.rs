@@ -64,6 +64,10 @@ fn status_and_peers() {
             "shares": [],
             "add_ons": [],
             "problems": ["UDP is blocked: open port 41641"],
+            "problem_details": [{
+                "code": "udp-blocked", "severity": "warning", "fields": { "uses_tcp": "false" },
+                "summary": "UDP is blocked.", "remedy": "Open port 41641.",
+            }],
         })
     );
     assert_eq!(daemon.run(&["--json", "peers"]).json(), json!({ "peers": peers, "guests": [] }));

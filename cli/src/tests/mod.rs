@@ -156,6 +156,13 @@ pub(super) fn status() -> api::StatusReply {
         guests: vec![],
         proxied_services: vec![proxied(); 4],
         problems: vec![text("UDP is blocked: open port 41641")],
+        problem_details: vec![api::Problem {
+            code: text("udp-blocked"),
+            severity: api::Severity::Warning.into(),
+            fields: [(text("uses_tcp"), text("false"))].into(),
+            summary: text("UDP is blocked."),
+            remedy: text("Open port 41641."),
+        }],
     }
 }
 

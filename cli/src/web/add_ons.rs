@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Selection;
-use crate::add_ons::{AddOns, Summary};
+use crate::add_ons::AddOns;
 use crate::external;
 
 /// The fields of a share that the page gets. Its links are secret, and stay out of the browser.
@@ -26,7 +26,9 @@ pub(super) async fn overview(selection: &Selection) -> Value {
     let mut lists = vec![List::Shares, List::Topics, List::Wires, List::Workloads];
     lists.retain(|list| external::find(list.command(), &folders).is_some());
     let services = AddOns::gather(&selection.network, selection.state_dir.as_deref()).await.summaries();
-    let problems = services.iter().flat_map(Summary::named_problems);
+    let problems = services.iter().flat_map(|service| {
+        service.problems.iter().map(|text| json!({ "add_on": service.name, "text": text }))
+    });
     json!({ "lists": lists, "problems": Vec::from_iter(problems) })
 }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 
 use hopmesh::store::{self, Damage, Found};
+use platform::advice::{ROOT, restrict_access};
 use platform::doctor::advice::CHECK_DISK;
 use platform::outcome::Outcome;
 use platform::process::effective_uid;
@@ -50,7 +51,9 @@ pub(super) fn check(path: &Path, user: Option<u32>) -> Outcome {
             if outcome.rank() > 1 {
                 return outcome;
             }
-            Outcome::skipped("its owner and mode are correct; only root and the daemon can check its content")
+            Outcome::skipped(format!(
+                "its owner and mode are correct; only {ROOT} and the daemon can check its content"
+            ))
         }
         Err(error) => Outcome::failed(format!("{path_text} cannot be read: {error}"), CHECK_DISK),
     }
@@ -72,7 +75,7 @@ fn judge(facts: &DirectoryFacts) -> Outcome {
     if mode & 0o077 != 0 {
         found.push(Outcome::failed(
             format!("{path} has mode {mode:04o}, so other users can access the keys in it"),
-            format!("run `chmod 700 {path}`; until then, the daemon does not start"),
+            format!("{}; until then, the daemon does not start", restrict_access(Path::new(path), 0o700)),
         ));
     }
     if owner != user {
@@ -106,7 +109,7 @@ fn judge_file(path: &str, name: &str, file: &Found) -> Option<Outcome> {
         )),
         Found::Exposed(mode) => Some(Outcome::failed(
             format!("{path}/{name} has mode {mode:04o}, so other users can read it"),
-            format!("run `chmod 600 {path}/{name}`"),
+            restrict_access(&Path::new(path).join(name), 0o600),
         )),
         Found::SetAside => Some(Outcome::warning(
             format!("{path}/{name} was damaged and set aside"),

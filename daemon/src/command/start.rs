@@ -13,6 +13,7 @@ use cmdline::{Context, Failure, input};
 use hopmesh::driver::{self, Launch};
 use hopmesh::host;
 use hopmesh::store::StateDirectory;
+use platform::advice::{ROOT, WITH_PRIVILEGES};
 use platform::{file, process, service, system_host};
 use wire::Invite;
 
@@ -74,9 +75,9 @@ impl Start {
     /// Enrols this machine if it is not a member yet, so that the service can run the node.
     pub(super) fn prepare(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
         if process::effective_uid() != 0 {
-            return Err(Failure::Failed(
-                "only root can start services: run it with sudo, or add --userspace".to_owned(),
-            ));
+            return Err(Failure::Failed(format!(
+                "only {ROOT} can start services: run it {WITH_PRIVILEGES}, or add --userspace"
+            )));
         }
         let invite = self.select_network(context, err)?;
         let network = context.network().to_owned();
@@ -86,7 +87,8 @@ impl Start {
         let first_invite_s = (is_new && is_private).then_some(FIRST_INVITE_LIFETIME.as_secs());
         if is_new {
             // If this machine was a member before, the directory still belongs to the service's user.
-            StateDirectory::take_over(state_dir).map_err(anyhow::Error::from)?;
+            StateDirectory::take_over(state_dir)
+                .map_err(|error| anyhow::Error::from(hopmesh::CallError::from(error)))?;
             let params = self.params(invite, context)?;
             log::start(log::only_problems(params.settings.log.level))?;
             let mut line = ProgressLine::new(self.title(context, false), err);
@@ -146,7 +148,7 @@ impl Start {
     fn params(&self, invite: Option<Invite>, context: &Context<'_>) -> Result<LaunchParams, Failure> {
         let (Self::Up(UpArguments { start, .. }) | Self::Join(JoinArguments { start, .. })) = self;
         let mut file = ConfigFile::of(context);
-        let settings = file.read().map_err(Failure::Failed)?.settings;
+        let settings = file.read().map_err(|error| Failure::Failed(error.to_string()))?.settings;
         // The node may run in another working directory.
         file.path = std::path::absolute(&file.path).unwrap_or(file.path);
         let launch = match invite {

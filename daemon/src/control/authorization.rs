@@ -5,6 +5,7 @@
 
 use config::Permission;
 use platform::accounts::Accounts;
+use platform::advice::{BECOME_OPERATOR, ROOT, WITH_PRIVILEGES};
 use platform::paths::CALLER_FOLDERS;
 use platform::socket::{Connection, Credentials};
 use tonic::Status;
@@ -93,7 +94,7 @@ impl Caller {
                 return Ok(());
             }
             (_, Access::Owner) => {
-                "only root may do this, because it returns a key: run it with sudo".to_owned()
+                format!("only {ROOT} may do this, because it returns a key: run it {WITH_PRIVILEGES}")
             }
             (Rights::Program(Permissions { allow, .. }), Access::Program(needed)) if !allow.is_empty() => {
                 let folder = administrators_folder();
@@ -103,7 +104,7 @@ impl Caller {
                 )
             }
             (Rights::Program(_), Access::Operator | Access::Program(_)) => {
-                let advice = format!("use sudo, or join the group {GROUP}");
+                let advice = BECOME_OPERATOR;
                 format!("{} may not control this daemon: {advice}", self.name())
             }
         };

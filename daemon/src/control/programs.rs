@@ -7,6 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use config::{Permission, Program};
+use problem::Problem;
 
 /// The permissions of a program's user. Other users have none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,10 +30,10 @@ pub(super) fn permissions_of(names: &[impl AsRef<str>], folders: &[impl AsRef<Pa
     permissions
 }
 
-/// One sentence for each file with an error. Such a file permits nothing.
-pub(crate) fn problems(folders: &[impl AsRef<Path>]) -> Vec<String> {
+/// One problem for each file with an error. Such a file permits nothing.
+pub(crate) fn problems(folders: &[impl AsRef<Path>]) -> Vec<Problem> {
     let problem = |(path, program): (PathBuf, Result<Program, String>)| {
-        Some(format!("{} permits nothing until it is corrected: {}.", path.display(), program.err()?))
+        Some(Problem::CallerFileInvalid { path: path.display().to_string(), reason: program.err()? })
     };
     read(folders).into_values().filter_map(problem).collect()
 }
@@ -97,7 +98,10 @@ mod tests {
         assert_eq!(permissions_of(&["hub"], &wrong), Permissions::default());
         let path = wrong[0].path().join("hub.toml").display().to_string();
         let problems = problems(&wrong);
-        assert!(problems.len() == 1 && problems[0].starts_with(&path), "{problems:?}");
-        assert!(problems[0].contains("line 2") && problems[0].contains("fly"), "{problems:?}");
+        assert!(problems.len() == 1 && problems[0].to_string().starts_with(&path), "{problems:?}");
+        assert!(
+            problems[0].to_string().contains("line 2") && problems[0].to_string().contains("fly"),
+            "{problems:?}"
+        );
     }
 }

@@ -52,8 +52,8 @@ pub(super) fn protocol(protocol: Protocol) -> api::Protocol {
 
 /// The status for a command that the node has rejected, or that has failed.
 pub(crate) fn status(error: impl Into<CallError>) -> Status {
-    let CallError { kind, message } = error.into();
-    let code = match kind {
+    let error = error.into();
+    let code = match error.kind {
         CallErrorKind::InvalidArgument => Code::InvalidArgument,
         CallErrorKind::NotFound => Code::NotFound,
         CallErrorKind::Exists => Code::AlreadyExists,
@@ -63,7 +63,7 @@ pub(crate) fn status(error: impl Into<CallError>) -> Status {
         CallErrorKind::Exhausted => Code::ResourceExhausted,
         CallErrorKind::Internal => Code::Internal,
     };
-    Status::new(code, message)
+    Status::new(code, error.to_string())
 }
 
 /// The status for a request that would fail in any state.
@@ -97,7 +97,7 @@ mod tests {
             (CallErrorKind::Exhausted, Code::ResourceExhausted),
             (CallErrorKind::Internal, Code::Internal),
         ] {
-            let status = status(CallError { kind, message: "no node is called b".to_owned() });
+            let status = status(CallError::new(kind, "no node is called b"));
             assert_eq!((status.code(), status.message()), (code, "no node is called b"));
         }
     }

@@ -47,7 +47,7 @@ impl api::exits_server::Exits for ControlThread {
             node: exit.name.to_string(),
             id: exit.node.to_string(),
             allow_lan,
-            problem: problem.unwrap_or_default(),
+            problem: problem.as_ref().map(ToString::to_string).unwrap_or_default(),
             is_userspace,
         });
         Ok(Response::new(reply.unwrap_or_default()))
@@ -83,6 +83,6 @@ fn exit(view: &ExitView) -> api::Exit {
         ipv4: view.families.v4,
         ipv6: view.families.v6,
         is_selected: view.is_chosen,
-        problem: view.problem.clone().unwrap_or_default(),
+        problem: view.problem.as_ref().map(ToString::to_string).unwrap_or_default(),
     }
 }

@@ -117,7 +117,7 @@ fn router(view: &RouterView) -> api::SubnetRouter {
         is_advertised: view.offer.is_some(),
         behind: view.offer.and_then(|offer| offer.behind).map(|behind| behind.to_string()),
         no_snat: view.offer.is_some_and(|offer| !offer.is_masqueraded),
-        problem: view.problem.clone().unwrap_or_default(),
+        problem: view.problem.as_ref().map(ToString::to_string).unwrap_or_default(),
     }
 }
 

@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use futures_util::StreamExt;
 use futures_util::stream::{once, poll_fn};
+use platform::advice::{ROOT, USE_PRIVILEGES};
 use tonic::{Request, Response, Status};
 use wire::service::Protocol;
 
@@ -38,9 +39,9 @@ impl api::tunnels_server::Tunnels for TunnelService {
             )));
         }
         if !may_listen(self.caller, listen.port()) {
-            return Err(Status::permission_denied(
-                "only root may forward this port: choose one above 1023, or use sudo",
-            ));
+            return Err(Status::permission_denied(format!(
+                "only {ROOT} may forward this port: choose one above 1023, or {USE_PRIVILEGES}"
+            )));
         }
         let opened = self.tunnels(request.allow).await?.forward(listen, to, protocol).await;
         let (listen, mut problems) = opened.map_err(failed)?;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use hopmesh::driver::{Driver, Pending, Pong};
 use hopmesh::{CallError, CallErrorKind};
+use platform::advice::{ROOT, USE_PRIVILEGES};
 use tonic::Status;
 use wire::Admission;
 use wire::limiter::{Rate, TokenBucket};
@@ -67,7 +68,9 @@ impl Viewers {
         if is_admitted {
             return Ok(());
         }
-        Err(Status::resource_exhausted(format!("too many {what} without root: wait a moment, or use sudo")))
+        Err(Status::resource_exhausted(format!(
+            "too many {what} without {ROOT}: wait a moment, or {USE_PRIVILEGES}"
+        )))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -91,8 +94,8 @@ pub(super) fn start_ping(
     timeout: Duration,
 ) -> Result<Pending<Pong>, CallError> {
     if driver.pings.unanswered() >= PINGS_MAX {
-        let message = "too many pings are in progress: wait a moment, or use sudo".to_owned();
-        return Err(CallError { kind: CallErrorKind::Exhausted, message });
+        let message = format!("too many pings are in progress: wait a moment, or {USE_PRIVILEGES}");
+        return Err(CallError::new(CallErrorKind::Exhausted, message));
     }
     driver.pings.start(&mut driver.node, peer, timeout.min(PING_TIMEOUT_MAX))
 }
@@ -116,6 +119,7 @@ pub(super) fn visible_status(daemon: &Daemon, former_members: bool) -> api::Stat
         peers: full.peers,
         drops: full.drops,
         problems: full.problems,
+        problem_details: full.problem_details,
         guests: full.guests,
         dns: full.dns,
         registry: full.registry,

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use hopmesh::driver::Driver;
+use problem::Problem;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
@@ -40,7 +41,7 @@ pub(crate) struct LocalProxy {
     /// The settings of `port`.
     settings: Option<config::Proxy>,
     port: Option<Port>,
-    problem: Option<String>,
+    problem: Option<Problem>,
 }
 
 /// The open port of the proxy.
@@ -68,9 +69,7 @@ impl LocalProxy {
             (None, None) => return self.problem = None,
         };
         self.problem = listener.and_then(|listener| self.serve(listener, driver)).err().map(|error| {
-            let problem = format!(
-                "The proxy cannot listen ({error}): change `proxy.listen`, and run `hopmesh reload`."
-            );
+            let problem = Problem::ProxyCannotListen { reason: error.to_string() };
             tracing::warn!("{problem}");
             problem
         });
@@ -116,7 +115,7 @@ impl LocalProxy {
     }
 
     /// Why the proxy does not run, although it should.
-    pub(crate) fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<Problem> {
         self.problem.clone()
     }
 

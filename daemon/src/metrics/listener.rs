@@ -6,10 +6,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use anyhow::anyhow;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
+use problem::Problem;
 use tokio::net::TcpListener;
 
 use super::exposition::CONTENT_TYPE;
@@ -30,10 +30,10 @@ impl Listener {
     ///
     /// # Errors
     /// For example if another program uses the port.
-    pub(crate) async fn bind(address: SocketAddr) -> anyhow::Result<Self> {
+    pub(crate) async fn bind(address: SocketAddr) -> Result<Self, Problem> {
         let bound = TcpListener::bind(address).await;
         bound.and_then(|socket| Ok(Self { address: socket.local_addr()?, socket })).map_err(|error| {
-            anyhow!("cannot serve metrics at {address}: {error}; set `listen` in [metrics] to another loopback port")
+            Problem::MetricsCannotListen { address: address.to_string(), reason: error.to_string() }
         })
     }
 }

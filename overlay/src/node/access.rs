@@ -37,6 +37,7 @@ use policy::dns::Entries;
 use policy::files::{self, RULES};
 use policy::limits::FLOW_AGE_INTERVAL;
 use policy::{Document, Filter, History, RegoResults, Table};
+use problem::Problem;
 use registry::Registry;
 use rego::RegoCache;
 use std::collections::BTreeSet;
@@ -84,8 +85,8 @@ pub(super) struct Access {
     fallback: Option<u64>,
     /// The policy report that this node publishes.
     report: PolicyReport,
-    /// Sentences about files that cannot be parsed or merged, or were dropped.
-    file_problems: Vec<String>,
+    /// The files that cannot be parsed or merged, or were dropped.
+    file_problems: Vec<Problem>,
     /// `None` until it is needed: most networks have no policy.
     enforcement: Option<Enforcement>,
     /// Whether there has been a workload since the start. It needs a table even without a policy.
@@ -219,25 +220,20 @@ impl Access {
         self.required = latest;
         self.apply(files, &conflicts);
         if is_rollback {
-            self.file_problems.push("A revoked admin's last changes to the access policy were dropped: check `hopmesh policy show`.".to_owned());
+            self.file_problems.push(Problem::PolicyRolledBack);
         }
         true
     }
 
     fn apply(&mut self, files: PolicyFiles, conflicts: &[String]) {
-        let conflict = |name| {
-            format!(
-                "Two admins changed {name} at the same time, and only one of the changes applies: `hopmesh policy log` shows both."
-            )
-        };
+        let conflict = |file: &String| Problem::PolicyConflict { file: file.clone() };
         self.file_problems = conflicts.iter().map(conflict).collect();
         let document = Document::parse(files::rules(&files));
         self.report.is_closed = document.is_err();
         self.report.versions = self.policy.history.heads();
         self.policy.document = Arc::new(document.unwrap_or_else(|error| {
-            self.file_problems.push(format!(
-                "This machine denies all traffic, because it cannot read the access policy ({RULES} {error}). Upgrade Hopmesh, or run `hopmesh policy edit` as an admin."
-            ));
+            self.file_problems
+                .push(Problem::PolicyUnreadable { file: RULES.to_owned(), reason: error.to_string() });
             Document::default()
         }));
         self.rego.handle_documents(files::rego(&files));
@@ -307,18 +303,16 @@ impl Access {
         self.policy.files.is_some() && !self.rego.is_pending(sender) && !is_early
     }
 
-    /// One sentence for each problem.
-    pub(super) fn problems(&self) -> Vec<String> {
+    pub(super) fn problems(&self) -> Vec<Problem> {
         let mut problems = self.file_problems.clone();
         if self.policy.is_outdated {
-            let effect =
-                if self.policy.files.is_some() { "keeps its last rules" } else { "denies all traffic" };
-            problems.push(format!(
-                "This machine lacks the latest access policy and {effect} until another machine sends it. If no machine has it, run `hopmesh policy set FILE` as an admin."
-            ));
+            let has_rules = self.policy.files.is_some();
+            problems.push(if has_rules { Problem::PolicyOutdated } else { Problem::PolicyMissing });
         }
         problems.extend(self.rego.problem());
-        if let Some(enforcement) = self.enforcement.as_ref().filter(|_| self.required.is_some()) {
+        if self.required.is_some()
+            && let Some(enforcement) = &self.enforcement
+        {
             problems.extend(enforcement.problems.iter().cloned());
         }
         problems

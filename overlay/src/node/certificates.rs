@@ -13,7 +13,7 @@ mod requesting;
 mod status;
 mod store;
 
-pub use status::CertificateError;
+pub use problem::CertificateError;
 pub use store::{Certificate, SavedCertificates};
 
 use super::Node;

@@ -13,23 +13,17 @@ use wire::invite::{InviteRole, USES_MAX};
 use wire::record::GUESTS_MAX;
 use wire::{Claims, CredentialError, Name, NodeId, RecoveryError};
 
-/// Why a command failed. The text says what to do instead.
+/// Why a command failed. The text must suit any caller, so it names no command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// Only admins may do this.
-    #[error(
-        "only an admin may do this: run the command on a machine with the role admin in `hopmesh machines`"
-    )]
+    #[error("only an admin may do this")]
     NotAdmin,
     /// This needs the root key.
-    #[error(
-        "this requires the network's root key, which this machine does not have: run the command on the machine that created the network; if that machine is lost, restore the key here with `hopmesh recovery use`"
-    )]
+    #[error("this requires the network's root key, which this machine does not have")]
     NotRoot,
     /// This needs the root key, which this other machine holds.
-    #[error(
-        "this requires the network's root key, which this machine does not have: run the command on {0}; if that machine is lost, restore the key here with `hopmesh recovery use`"
-    )]
+    #[error("this requires the network's root key, which this machine does not have")]
     RootKeyElsewhere(Name),
     /// A demotion would have no effect.
     #[error(
@@ -37,37 +31,31 @@ pub enum CommandError {
     )]
     HoldsRootKey(Name),
     /// A provisional member cannot be promoted.
-    #[error("{0} is a provisional member: try again when `hopmesh machines` shows it as a member")]
+    #[error("{0} is a provisional member")]
     Unconfirmed(Name),
     /// This node was revoked.
-    #[error("this machine was revoked: run `hopmesh leave`, then join again with a new invite")]
+    #[error("this machine was revoked")]
     Revoked,
     /// Neither a node nor a guest has this name, address or id.
-    #[error("no machine {0:?} in this network: `hopmesh machines` lists all of them")]
+    #[error("no machine {0:?} in this network")]
     NoSuchNode(String),
     /// No guest of any host has this name or address.
-    #[error("no guest {0:?} in this network: `hopmesh guest list` lists them")]
+    #[error("no guest {0:?} in this network")]
     UnknownGuest(String),
     /// Several guests have this name. The second field names the host of one.
     #[error("several machines have a guest {0}: add the name of the host, as in {0}.{1}")]
     AmbiguousGuest(Name, Name),
     /// The command applies only to nodes. The second field names the guest's host.
-    #[error(
-        "{0} is a guest, and this command is only for nodes: all its traffic passes {1}, where `hopmesh guest list` shows its last handshake"
-    )]
+    #[error("{0} is a guest, and this command is only for nodes")]
     IsGuest(Name, Name),
     /// A guest cannot learn of a new address. The second field names its host.
-    #[error(
-        "{0} is a guest, whose address is part of its configuration: on {1}, run `hopmesh guest remove {0}`, then `hopmesh guest add {0} --address {2}`"
-    )]
+    #[error("{0} is a guest, whose address is part of its configuration")]
     GuestAddress(Name, Name, IpAddr),
     /// Only its host, which the second field names, can rename a guest.
-    #[error("{0} is a guest, and only its host can rename it: run this command on {1}")]
+    #[error("{0} is a guest, and only its host can rename it")]
     GuestElsewhere(Name, Name),
     /// A new name would cut a guest off from its tags or services.
-    #[error(
-        "tags or services refer to the name {0}: remove them with `hopmesh tag {0} --clear` or `hopmesh unpublish NAME`, and add them again under the new name"
-    )]
+    #[error("tags or services refer to the name {0}")]
     GuestNameInUse(Name),
     /// The guest is a wire or a replica.
     #[error("{0} belongs to a program on this machine: change its name there")]
@@ -76,9 +64,7 @@ pub enum CommandError {
     #[error("this machine cannot remove more guests of other machines: remove the guest on {0}")]
     TooManyRemovals(Name),
     /// An admin has removed a guest with this key from this machine.
-    #[error(
-        "an admin has removed the guest with this key: create a new key on the device, or leave out --public-key"
-    )]
+    #[error("an admin has removed the guest with this key")]
     GuestKeyRemoved,
     /// Several ids begin with this prefix.
     #[error("several node IDs begin with {0:?}: enter more characters")]
@@ -114,10 +100,10 @@ pub enum CommandError {
     #[error("{0} already has the maximum number of routes: reject one first")]
     TooManyRoutes(Name),
     /// The route to reject is not approved.
-    #[error("{0} is not approved as a router for {1}: `hopmesh route list` shows the approved routers")]
+    #[error("{0} is not approved as a router for {1}")]
     NoSuchRoute(Name, IpNet),
     /// The node is not an exit.
-    #[error("{0} is not an exit: run `hopmesh exit offer` on it, or choose one from `hopmesh exit list`")]
+    #[error("{0} is not an exit")]
     NoExit(Name),
     /// Too many open invites.
     #[error(
@@ -125,18 +111,16 @@ pub enum CommandError {
     )]
     TooManyInvites,
     /// The number of uses is out of bounds.
-    #[error("an invite can have 1 to {USES_MAX} uses; for more, use --reusable")]
+    #[error("an invite can have 1 to {USES_MAX} uses")]
     Uses,
     /// An invite for several machines has terms that suit only one.
-    #[error(
-        "an invite with a name, an address, the role admin or a machine to replace is for one machine: leave out --uses and --reusable"
-    )]
+    #[error("an invite with a name, an address, the role admin or a machine to replace is for one machine")]
     SingleUse,
     /// No invite has this id.
-    #[error("no invite {0:?} in this network: `hopmesh invite list` lists them")]
+    #[error("no invite {0:?} in this network")]
     NoSuchInvite(String),
     /// Several ids of invites begin with this prefix.
-    #[error("several invite IDs begin with {0:?}: enter more characters from `hopmesh invite list --json`")]
+    #[error("several invite IDs begin with {0:?}")]
     AmbiguousInvite(String),
     /// Too many guests.
     #[error("this machine has {GUESTS_MAX} guests: remove some, or add the guest on another machine")]
@@ -151,11 +135,11 @@ pub enum CommandError {
     #[error("the machine's credential is full: remove service names, tags or prefixes from it first")]
     TooLong,
     /// The selected node is this node.
-    #[error("{0} is this machine itself: name another, or run the command on another machine")]
+    #[error("{0} is this machine itself")]
     Oneself(Name),
     /// Without the root key on this node, the network could no longer make or revoke admins.
     #[error(
-        "this machine holds the network's root key, without which admins can no longer be created or revoked: unless you have a copy, print one with `hopmesh recovery create`; then run `hopmesh leave --force`"
+        "this machine holds the network's root key, without which admins can no longer be created or revoked"
     )]
     LastRoot,
     /// Too many overlay pings are under way.
@@ -165,9 +149,7 @@ pub enum CommandError {
     #[error("the policy is too long: combine rules with tags, or shorten the comments")]
     PolicyTooLong,
     /// This node does not have the policy.
-    #[error(
-        "this machine has not received the access policy yet: wait until it is connected to another machine, or replace the policy with `hopmesh policy set FILE`"
-    )]
+    #[error("this machine has not received the access policy yet")]
     PolicyMissing,
     /// No higher version number is valid yet.
     #[error(
@@ -175,14 +157,10 @@ pub enum CommandError {
     )]
     PolicyAhead,
     /// A member may not take a name to which rules grant access.
-    #[error(
-        "the access policy has rules for {0}, so an admin must give this name: `hopmesh rename {0} --node NODE`"
-    )]
+    #[error("the access policy has rules for {0}, so an admin must give this name")]
     NameInPolicy(Name),
     /// Another rename would drop a former name that rules still use.
-    #[error(
-        "the access policy still calls this machine {0}: change that with `hopmesh policy edit` or `hopmesh dns forward` first"
-    )]
+    #[error("the access policy still calls this machine {0}")]
     FormerNameInPolicy(Name),
     /// Admins would ignore a request for another name for this many seconds.
     #[error("this machine has just been renamed: try again in {0} s, or rename it on an admin's machine")]
@@ -191,9 +169,7 @@ pub enum CommandError {
     #[error("a machine can have at most {TAGS_MAX} tags")]
     TooManyTags,
     /// The network is a private one.
-    #[error(
-        "this network is private: add a machine with `hopmesh invite`, or create another network with `hopmesh up --network NAME --open`"
-    )]
+    #[error("this network is private")]
     NotOpen,
     /// Public members cannot do or get this.
     #[error(
@@ -204,7 +180,7 @@ pub enum CommandError {
     #[error(transparent)]
     Dns(#[from] policy::dns::DnsError),
     /// An admin must not disappear.
-    #[error("an ephemeral machine cannot be an admin: an admin must join with an invite without --ephemeral")]
+    #[error("an ephemeral machine cannot be an admin")]
     EphemeralAdmin,
     /// The root key cannot be recovered.
     #[error(transparent)]
@@ -216,7 +192,7 @@ pub enum CommandError {
 
 fn no_such_guest(name: &Name, host: Option<&Name>) -> String {
     host.map_or_else(
-        || format!("this machine has no guest {name}: `hopmesh guest list` lists them"),
+        || format!("this machine has no guest {name}"),
         |host| format!("{name} is a guest of {host}: remove it there, or on an admin's machine"),
     )
 }

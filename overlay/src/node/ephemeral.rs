@@ -13,6 +13,7 @@
 use super::{Event, Node, Output};
 use crate::limits::HANDSHAKE_LIFE;
 use crate::peer::Peer;
+use problem::Problem;
 use std::time::Instant;
 use wire::NodeId;
 use wire::record::Content;
@@ -74,13 +75,13 @@ impl Node {
         }
     }
 
-    /// A sentence about a name or address that this machine has lost while it was away.
-    pub(super) fn ephemeral_problem(&self) -> Option<String> {
+    /// A name or address that this machine has lost while it was away.
+    pub(super) fn ephemeral_problem(&self) -> Option<Problem> {
         let own = self.claims();
-        (own.roles.is_ephemeral && self.members().has_lost(own)).then(|| format!(
-            "Another machine has got the name {} or the address {} of this ephemeral machine: start an admin's machine, which replaces it.",
-            own.name,
-            own.ipv4.addr()
-        ))
+        let has_lost = own.roles.is_ephemeral && self.members().has_lost(own);
+        has_lost.then(|| Problem::EphemeralDisplaced {
+            name: own.name.to_string(),
+            address: own.ipv4.addr().to_string(),
+        })
     }
 }

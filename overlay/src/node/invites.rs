@@ -3,10 +3,11 @@
 use super::{CommandError, InviteRequest, Node};
 use crate::members::{InvalidUse, Objection, PROVISIONAL_OFF};
 use policy::files;
+use problem::Problem;
 use std::time::Instant;
 use wire::invite::Terms;
 use wire::record::{Content, InviteFact};
-use wire::{Invite, InviteId, Name, NodeId, rough_time};
+use wire::{Invite, InviteId, Name, NodeId};
 
 /// An invite of any admin, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,29 +115,20 @@ impl Node {
         self.with_naming(|naming, context| naming.names_changed(context, now), now);
     }
 
-    /// A sentence about this machine, if it is provisional and others refuse it or soon will.
-    pub(super) fn provisional_problem(&self, now: Instant) -> Option<String> {
-        const REJOIN: &str = "Run `hopmesh leave`, then `hopmesh join` with a new invite.";
+    /// The problem of this machine, if it is provisional and others refuse it or soon will.
+    pub(super) fn provisional_problem(&self, now: Instant) -> Option<Problem> {
         let own = self.members().own();
         let expires_s = own.terms()?.expires_s;
         let left_s = own.claims().expires_s.saturating_sub(self.unix_s(now));
         match self.members().objection(own) {
-            _ if left_s == 0 => Some(format!("No admin has confirmed this machine in time. {REJOIN}")),
-            Some(Objection::Use(InvalidUse::Surplus)) => {
-                Some(format!("Other machines have used up the invite of this one, so it is no longer a member. {REJOIN}"))
+            _ if left_s == 0 => Some(Problem::ProvisionalExpired),
+            Some(Objection::Use(InvalidUse::Surplus)) => Some(Problem::ProvisionalInviteUsedUp),
+            Some(Objection::Use(InvalidUse::Closed)) => Some(Problem::ProvisionalInviteClosed),
+            Some(Objection::SwitchedOff) => Some(Problem::ProvisionalSwitchedOff),
+            Some(Objection::Displaced) => Some(Problem::ProvisionalDisplaced),
+            None | Some(Objection::Unrecorded | Objection::Left) => {
+                (self.unix_s(now) > expires_s + left_s).then_some(Problem::ProvisionalEndsSoon { left_s })
             }
-            Some(Objection::Use(InvalidUse::Closed)) => {
-                Some(format!("An admin has closed the invite of this machine without confirming it. {REJOIN}"))
-            }
-            Some(Objection::SwitchedOff) => {
-                Some(format!("This network no longer has provisional members, such as this machine. {REJOIN}"))
-            }
-            Some(Objection::Displaced) => Some(
-                "The name or the address of this provisional member is taken, so other machines refuse it: start an admin's machine, which replaces them.".to_owned(),
-            ),
-            None | Some(Objection::Unrecorded | Objection::Left) => (self.unix_s(now) > expires_s + left_s).then(|| {
-                format!("This provisional membership ends in {}: start an admin's machine, which confirms it.", rough_time(left_s))
-            }),
         }
     }
 }

@@ -13,6 +13,7 @@ pub use mesh::{MeshNode, MeshView};
 use super::{Node, ShapingView};
 use crate::peer::{Peer, PeerState};
 use nat::Remote;
+use problem::Problem;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use wire::credential::Claims;
@@ -47,8 +48,8 @@ pub struct View {
     pub peers: Vec<PeerView>,
     /// The records that we hold.
     pub held: HeldView,
-    /// The known problems, one sentence each, with their solutions.
-    pub problems: Vec<String>,
+    /// The known problems, the worst first.
+    pub problems: Vec<Problem>,
 }
 
 /// The records that this node holds.

@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use problem::Problem;
 
 use super::changes::Changes;
 use super::forwarding::Forwarding;
@@ -28,9 +29,6 @@ use upkeep::{Part, Upkeep};
 
 /// The host's resolver configuration, whichever program manages it.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
-/// The problem of a machine whose interface got no IPv6 address.
-const NO_IPV6: &str = "IPv6 is switched off, so this machine uses only IPv4 in the mesh. To change that, run \
-    `sysctl -w net.ipv6.conf.all.disable_ipv6=0`, and boot without `ipv6.disable=1`.";
 /// Why a machine that refuses marks cannot use an exit.
 const NO_MARKS: &str = "this machine refuses to mark packets (SO_MARK), which exits and peers inside routed subnets \
     need: run the node in a sandbox that permits it";
@@ -57,9 +55,9 @@ struct Reconciler {
     can_forward_ipv6: bool,
     lacks_marks: bool,
     /// Why the last attempt to set a part has failed. Forwarding and DNS keep their own problems.
-    failures: BTreeMap<Part, String>,
+    failures: BTreeMap<Part, Problem>,
     /// The problems that the log already has.
-    logged: Vec<String>,
+    logged: Vec<Problem>,
     /// Notices that another program may have changed our settings. `None` before there is a link, or if the machine
     /// cannot report them.
     network_changes: Option<Changes>,
@@ -284,7 +282,9 @@ impl Reconciler {
     fn note_outcome<T>(&mut self, part: Part, outcome: &Result<T>) {
         match outcome {
             Ok(_) => self.failures.remove(&part),
-            Err(error) => self.failures.insert(part, format!("Cannot configure {}: {error}.", part.name())),
+            Err(error) => self
+                .failures
+                .insert(part, Problem::HostNotConfigured { part: part.of_host(), reason: error.to_string() }),
         };
     }
 
@@ -309,15 +309,15 @@ impl Reconciler {
         }
     }
 
-    fn problems(&self) -> Vec<String> {
-        let mut problems: Vec<String> = self.failures.values().chain(&self.dns.problem).cloned().collect();
+    fn problems(&self) -> Vec<Problem> {
+        let mut problems: Vec<Problem> = self.failures.values().chain(&self.dns.problem).cloned().collect();
         if let Some(link) = &self.link {
             problems.extend(link.problem.clone());
             problems.extend(link.forwarding.problems());
-            problems.extend(link.is_ipv4_only.then(|| NO_IPV6.to_owned()));
+            problems.extend(link.is_ipv4_only.then_some(Problem::Ipv6Off));
         }
         if self.lacks_marks && self.desired.routing.as_ref().is_some_and(|it| it.underlay_port.is_some()) {
-            problems.push(format!("Some peers may be unreachable, because {NO_MARKS}."));
+            problems.push(Problem::MarksRefused);
         }
         problems.extend(self.upkeep.problems(clock::now()));
         problems

@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::io;
 
+use problem::Problem;
 use wire::record::ForwardingFault;
 
 use crate::firewall::{Audience, Needs};
@@ -18,7 +19,7 @@ pub struct Findings {
 impl Findings {
     /// Always empty.
     #[must_use]
-    pub fn problems(&self, _: Audience) -> Vec<String> {
+    pub fn problems(&self, _: Audience) -> Vec<Problem> {
         vec![]
     }
 

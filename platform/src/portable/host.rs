@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use ipnet::IpNet;
+use problem::{HostPart, Problem};
 use route_manager::RouteManager;
 use tokio::time::Instant;
 
@@ -32,8 +33,6 @@ const NO_KILL_SWITCH: &str = "Hopmesh has no kill switch for this system, so the
     node with --userspace, whose proxy can use one";
 const NO_FORWARDING: &str = "Hopmesh cannot make this system forward packets, as a subnet router or an exit must: run \
     the node with --userspace, which forwards TCP and UDP";
-const NO_IPV6: &str = "The interface got no IPv6 address, so this machine uses only IPv4 in the mesh. To change that, \
-    switch IPv6 on.";
 
 /// The host that manages this machine. Changes nothing until it is given a state.
 #[must_use]
@@ -57,9 +56,9 @@ struct Portable {
     /// The routes that we have added. The system gives an interface some others.
     routes: BTreeSet<IpNet>,
     is_ipv4_only: bool,
-    link_problem: Option<String>,
-    leak_problem: Option<String>,
-    dns_problem: Option<String>,
+    link_problem: Option<Problem>,
+    leak_problem: Option<Problem>,
+    dns_problem: Option<Problem>,
     /// The machine's changes, and the time of the next check. `None` before the interface has addresses.
     watch: Option<(Changes, Instant)>,
 }
@@ -74,7 +73,7 @@ impl Host for Portable {
                 outcome.map_err(HostError::Interface)?;
                 self.watch = Some((Changes::start(), Instant::now() + CHECK_INTERVAL));
             } else {
-                note(&mut self.link_problem, outcome);
+                note(&mut self.link_problem, outcome.err().map(link_problem));
             }
         }
         if desired.dns != before.dns {
@@ -94,7 +93,7 @@ impl Host for Portable {
 
     async fn repair(&mut self, journal: &dyn Journal) {
         let outcome = self.hold_link().await;
-        note(&mut self.link_problem, outcome);
+        note(&mut self.link_problem, outcome.err().map(link_problem));
         if self.dns_problem.is_some()
             || self.desired.dns.as_ref().is_some_and(|plan| self.resolver.is_lost(plan))
         {
@@ -107,12 +106,9 @@ impl Host for Portable {
         let served = routing.iter().flat_map(|routing| &routing.served);
         let refused_routes: Vec<IpNet> = served.map(|route| route.prefix).collect();
         // These two come from the saved state of another mode or system.
-        let saved_exit = kill_switch
-            .as_ref()
-            .map(|_| format!("{NO_KILL_SWITCH}. Otherwise, run `hopmesh exit use none`."));
-        let saved_routes =
-            refused_routes.first().map(|_| format!("{NO_FORWARDING}. Otherwise, withdraw the routes."));
-        let no_ipv6 = self.is_ipv4_only.then(|| NO_IPV6.to_owned());
+        let saved_exit = kill_switch.is_some().then_some(Problem::KillSwitchUnsupported);
+        let saved_routes = (!refused_routes.is_empty()).then_some(Problem::ForwardingUnsupported);
+        let no_ipv6 = self.is_ipv4_only.then_some(Problem::Ipv6Off);
         let problems = [
             self.link_problem.clone(),
             self.leak_problem.clone(),
@@ -169,7 +165,7 @@ impl Portable {
         let Some(interface) = &self.desired.interface else { return Ok(()) };
         let Some(addresses) = &interface.addresses else { return Ok(()) };
         let name = &interface.name;
-        let failure = |error| anyhow!("Cannot configure the interface {name}: {error}");
+        let failure = |error| anyhow!("cannot configure the interface {name}: {error}");
         let link = Link::find(name).ok_or_else(|| failure(io::ErrorKind::NotFound.into()))?;
         link.enable(interface.mtu).map_err(failure)?;
         let mut snapshot = Snapshot::read().await.map_err(failure)?;
@@ -185,7 +181,7 @@ impl Portable {
         let table = self.desired.routing.as_ref().map_or(&empty, |routing| &routing.table);
         let diversion = Diversion::new(addresses, table, others);
         let mut wanted = diversion.routes();
-        note(&mut self.leak_problem, reject_leaks(&diversion.leaks(&wanted)));
+        note(&mut self.leak_problem, leak_problem(&diversion.leaks(&wanted)));
         wanted.retain(|prefix| prefix.addr().is_ipv4() || !self.is_ipv4_only);
         diversion.publish(link.index);
         let present = own.iter().map(|route| route.prefix).collect();
@@ -214,17 +210,17 @@ impl Portable {
     }
 
     async fn apply_dns(&mut self, journal: &dyn Journal) {
+        let lacks_server = self.desired.dns.as_ref().is_some_and(|plan| plan.servers.is_empty());
         let outcome = match &self.desired.dns {
-            Some(plan) if !plan.servers.is_empty() => self.resolver.apply(plan, journal).await,
-            Some(_) => self.resolver.restore(journal).await.and(Err(anyhow!(
-                "our DNS server does not listen on port 53: solve its problems, or add an address with port 53 to `dns.listen`"
-            ))),
-            None => self.resolver.restore(journal).await.map(drop),
+            Some(plan) if !lacks_server => self.resolver.apply(plan, journal).await,
+            Some(_) | None => self.resolver.restore(journal).await.map(drop),
         };
-        note(
-            &mut self.dns_problem,
-            outcome.map_err(|error| anyhow!("Cannot configure this machine's resolver: {error}")),
-        );
+
+        let problem = match outcome {
+            Ok(()) => lacks_server.then_some(Problem::DnsNotOnPort53),
+            Err(error) => Some(Problem::ResolverNotConfigured { reason: error.to_string() }),
+        };
+        note(&mut self.dns_problem, problem);
     }
 
     fn describe_resolver(&self) -> Option<String> {
@@ -244,20 +240,14 @@ impl Portable {
 }
 
 /// Names only the first route, because a DHCP server chooses their number.
-fn reject_leaks(leaks: &BTreeSet<IpNet>) -> Result<()> {
+fn leak_problem(leaks: &BTreeSet<IpNet>) -> Option<Problem> {
     let (leaks, groups): (Vec<&IpNet>, _) = leaks.iter().partition(|prefix| is_choosable(prefix));
-    let Some(first) = leaks.first() else {
-        let Some(group) = groups.first() else { return Ok(()) };
-        bail!(
-            "This system keeps its own route to {group}, which `broadcast.default_route` cannot replace. Switch that off, \
-            and select the mesh interface in the programs"
-        )
-    };
-    let others = if leaks.len() > 1 { format!(" (and {} more)", leaks.len() - 1) } else { String::new() };
-    bail!(
-        "Another interface has a route to {first}{others}, so packets for these addresses can leave unencrypted instead of \
-        through the mesh. Remove that route, or leave the network whose DHCP server sets it"
-    )
+    match leaks.split_first() {
+        Some((first, others)) => {
+            Some(Problem::RouteBypassesMesh { prefix: first.to_string(), others: others.len() })
+        }
+        None => groups.first().map(|group| Problem::MulticastRouteKept { prefix: group.to_string() }),
+    }
 }
 
 fn route(prefix: IpNet, index: u32) -> route_manager::Route {
@@ -268,10 +258,15 @@ fn route(prefix: IpNet, index: u32) -> route_manager::Route {
 }
 
 /// Stores the problem of a part for `status`, and logs it if it is new.
-fn note(problem: &mut Option<String>, outcome: Result<()>) {
-    let now = outcome.err().map(|error| format!("{error}."));
-    if let Some(new) = now.as_ref().filter(|_| now != *problem) {
+fn note(stored: &mut Option<Problem>, current: Option<Problem>) {
+    if current != *stored
+        && let Some(new) = &current
+    {
         tracing::warn!("{new}");
     }
-    *problem = now;
+    *stored = current;
+}
+
+fn link_problem(error: anyhow::Error) -> Problem {
+    Problem::HostNotConfigured { part: HostPart::Interface, reason: error.to_string() }
 }

@@ -88,7 +88,7 @@ fn build(name: &str) -> io::Result<SyncDevice> {
 fn refusal(error: io::Error, name: &str) -> anyhow::Error {
     let kind = error.kind();
     if kind == ErrorKind::PermissionDenied {
-        let how = if cfg!(windows) { "as an administrator" } else { "with sudo" };
+        let how = crate::advice::WITH_PRIVILEGES;
         anyhow!("creating a network interface needs privileges: run hopmesh {how}, or use --userspace")
     } else if matches!(kind, ErrorKind::AlreadyExists | ErrorKind::ResourceBusy) {
         anyhow!("an interface named {name} already exists: set another `interface.name` in the configuration")

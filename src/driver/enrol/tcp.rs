@@ -132,7 +132,8 @@ impl Tcp {
                 none: set `stream.url` on a member that is reachable from outside, then create a new invite";
         }
         if !self.has_proxy {
-            text += ". If this network needs an HTTP proxy, set HTTPS_PROXY; sudo removes it unless you use `sudo -E`";
+            text += ". If this network needs an HTTP proxy, set HTTPS_PROXY";
+            text += platform::advice::KEEP_VARIABLE;
         }
         text
     }

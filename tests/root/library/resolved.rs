@@ -235,7 +235,7 @@ fn the_settings_of_the_link_return_when_another_program_removes_them() {
             // The repair causes notifications too. They must end.
             while tokio::time::timeout(QUIET, host.changed()).await.is_ok() {
                 host.repair(&state).await;
-                assert_eq!(host.status().problems, [""; 0]);
+                assert_eq!(host.status().problems, []);
             }
         };
         for change in ["revert hm0", "dns hm0 192.0.2.9", "domain hm0 lan", "default-route hm0 no"] {

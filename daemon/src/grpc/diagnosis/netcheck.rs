@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hopmesh::driver::Reachability;
 use overlay::{MeshNode, MeshView, Netcheck, PortMappingView, Why, WhyAttempt, describe_nat};
+use problem::Problem;
 use wire::{Dependence, NatProfile, NodeId, Ports};
 
 use super::status::path;
@@ -12,6 +13,7 @@ use crate::grpc::convert::{milliseconds, texts};
 
 /// The NAT, the addresses and the reachability of this node.
 pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::NetcheckReply {
+    let problems = problems(view, reachability);
     api::NetcheckReply {
         nat: Some(nat(&view.profile)),
         observed: view
@@ -39,47 +41,40 @@ pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::Net
             last_published_s: dht.last_published.map(|ago| ago.as_secs_f64()),
         }),
         keepalive_s: view.keepalive.map(|interval| interval.as_secs_f64()),
-        problems: problems(view, reachability),
+        problems: texts(&problems),
+        problem_details: problems.iter().map(api::Problem::from).collect(),
         web_access: Some(api::WebAccess { members: texts(&view.web_members) }),
     }
 }
 
-/// One sentence per problem with its solution, the most severe first.
-fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<String> {
+/// The problems, the most severe first.
+fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<Problem> {
     use overlay::Reach::{Blocked, Works};
+
     let mut problems = vec![];
-    let mut report = |text: &str| problems.push(text.to_owned());
-    let profile = &view.profile;
     match (view.udp, view.tcp) {
-        (Blocked, Blocked) => {
-            report("Neither UDP nor TCP reaches another node: check this machine's network connection.");
-        }
-        (Blocked, Works) => {
-            report("This network blocks UDP, so traffic uses TCP, which is slower: allow outgoing UDP.");
-        }
-        (Blocked, _) => report("This network blocks UDP: allow outgoing UDP."),
-        (_, _) if view.candidates.is_empty() => {
-            report("This machine has no address at which others can reach it: check its network connection.");
-        }
+        (Blocked, Blocked) => problems.push(Problem::UdpAndTcpBlocked),
+        (Blocked, tcp) => problems.push(Problem::UdpBlocked { uses_tcp: tcp == Works }),
+        (_, _) if view.candidates.is_empty() => problems.push(Problem::NoAddress),
         (_, _) => {}
     }
+
+    let profile = &view.profile;
     let is_mapped = matches!(reachability.port_mapping, PortMappingView::Mapped { .. });
     let accepts_any_source = is_mapped || profile.filtering == Dependence::EndpointIndependent;
     let is_hard =
         matches!(profile.mapping, Dependence::AddressDependent | Dependence::AddressAndPortDependent);
     if is_hard && !accepts_any_source {
-        report(
-            "The NAT uses a different port for every peer, so connections to peers behind such NATs are relayed: turn on UPnP, PCP or NAT-PMP on the router, or forward a UDP port and add it to `addresses.advertise`.",
-        );
+        problems.push(Problem::HardNat);
     }
+
     let is_closed = profile.mapping != Dependence::Unknown && !accepts_any_source;
     if is_closed && view.anchors.is_empty() && !view.is_anchor {
-        report(
-            "No anchor is known: keep at least one node running that is reachable from outside, with a public address or a forwarded UDP port.",
-        );
+        problems.push(Problem::NoAnchor);
     }
+
     if reachability.dht.is_some_and(|dht| dht.is_enabled && !dht.is_bootstrapped) {
-        report("The DHT does not answer: check that UDP to the internet is allowed, or set `dht.bootstrap`.");
+        problems.push(Problem::DhtSilent);
     }
     problems
 }

@@ -32,7 +32,7 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
     let peers = view.peers.iter().filter(|peer| former_members || peer.state != PeerState::Revoked);
     let api::ListExitsReply { exits, allow_lan, is_exit } = exits(&driver.node, &report);
     let firewall = driver.firewall().map(firewall);
-    let dropped = firewall.as_ref().map(|it| it.problems.clone()).unwrap_or_default();
+    let problems = daemon.problems(&view);
     let members = view.peers.iter().filter(|peer| peer.state != PeerState::Revoked);
     let reports = members
         .filter_map(|peer| Some((peer.name.as_str(), driver.node.presence().machine_report_of(peer.node)?)));
@@ -60,7 +60,8 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
         uptime_s: daemon.telemetry.uptime(now).as_secs(),
         peers: peers.map(|view| peer(view, &presence, &report.reachability)).collect(),
         drops: driver.node.drops().counted().map(|(reason, count)| (reason.to_owned(), count)).collect(),
-        problems: [dropped, view.problems.clone(), daemon.problems(&view)].concat(),
+        problems: texts(&problems),
+        problem_details: problems.iter().map(api::Problem::from).collect(),
         guests: guests(driver),
         wires: daemon.vwires.groups(),
         dns: report.dns.map(|dns| api::DnsServer {
@@ -108,7 +109,7 @@ fn newer_version<'a>(
 
 fn firewall(FirewallView { needs, audience, problems }: FirewallView) -> api::Firewall {
     api::Firewall {
-        problems,
+        problems: texts(&problems),
         is_dialled: audience.is_dialled,
         is_server: audience.is_server,
         stream_port: needs.stream_port.map(u32::from),

@@ -7,6 +7,7 @@ use policy::files::guest_tags;
 use policy::{
     Document, Filter, FlowTable, Inventory, Machine, Party, RegoResults, ServicePort, Table, Traffic,
 };
+use problem::Problem;
 use registry::Zone;
 use routing::RouteTable;
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,7 +101,7 @@ pub(super) struct Enforcement {
     /// Peers that may send everything to everything on this node.
     pub(super) unrestricted: BTreeSet<NodeId>,
     /// Sentences about failed expectations and outdated names.
-    pub(super) problems: Vec<String>,
+    pub(super) problems: Vec<Problem>,
 }
 
 impl Enforcement {
@@ -154,10 +155,15 @@ fn unrestricted(table: &Table, placement: &Placement) -> BTreeSet<NodeId> {
     behind.into_keys().collect()
 }
 
-fn problems(table: &Table) -> Vec<String> {
-    let failure = table.check().failures.into_iter().next().map(|failure| {
-        format!("An expectation of the access policy fails: {failure}. Correct the tags, or run `hopmesh policy edit`.")
-    });
-    let outdated = table.outdated_names().map(|warning| format!("Run `hopmesh policy edit`: {warning}."));
-    failure.into_iter().chain(outdated).collect()
+fn problems(table: &Table) -> Vec<Problem> {
+    let first_failure = table.check().failures.into_iter().next();
+    let mut problems = Vec::from_iter(
+        first_failure.map(|failure| Problem::ExpectationFails { failure: failure.to_string() }),
+    );
+
+    for (former, current) in table.outdated_names() {
+        problems
+            .push(Problem::PolicyUsesFormerName { former: former.to_string(), current: current.to_string() });
+    }
+    problems
 }

@@ -2,6 +2,7 @@
 
 use crate::limits::{REGO_BATCH_MAX, REGO_PAIRS_MAX};
 use policy::{Inventory, Machine, RegoResults, Table, files};
+use problem::Problem;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use wire::NodeId;
@@ -104,17 +105,16 @@ impl RegoCache {
         is_new || self.pending.iter().any(|(from, to)| from.node == *peer || to.node == *peer)
     }
 
-    pub(super) fn problem(&self) -> Option<String> {
+    /// The first document that has failed.
+    pub(super) fn problem(&self) -> Option<Problem> {
         self.results.iter().find_map(|((from, to), result)| {
-            let error = result.ports.as_ref().err()?;
-            let from = from.label();
-            let to = to.label();
-            let effect = if from == to {
-                format!("grants nothing to {from}")
-            } else {
-                format!("allows nothing from {from} to {to}")
-            };
-            Some(format!("{} {effect}, because it failed: {error}.", result.document))
+            let reason = result.ports.as_ref().err()?.clone();
+            Some(Problem::RegoFailed {
+                document: result.document.clone(),
+                from: from.label(),
+                to: to.label(),
+                reason,
+            })
         })
     }
 }

@@ -3,6 +3,7 @@
 use crate::node::CertificatesCommands;
 use crate::node::CertificatesQueries;
 use crate::node::certificates::{Certificate, CertificateError, Certificates, SavedCertificates};
+use problem::Problem;
 use std::time::Instant;
 use wire::Name;
 
@@ -83,9 +84,9 @@ impl<'a> CertificatesQueries<'a> {
         certificates.store.authority().ok_or_else(reason)
     }
 
-    /// One sentence for each certificate that is missing or expires soon.
+    /// One problem for each certificate that is missing or expires soon.
     #[must_use]
-    pub fn certificate_problems(self, now: Instant) -> Vec<String> {
+    pub fn certificate_problems(self, now: Instant) -> Vec<Problem> {
         let Some(certificates) = &self.node.certificates else { return vec![] };
         self.node.read_context(|context| certificates.problems(context), now)
     }

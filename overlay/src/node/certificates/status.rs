@@ -1,47 +1,11 @@
-//! Explains missing and expiring certificates to people.
+//! Finds missing and expiring certificates, and the reasons.
 
 use super::store::intermediate_days;
 use super::{Certificates, Context};
 use crate::limits::{CERTIFICATE_LIFE_DAYS, CERTIFICATE_WARNING_DAYS};
+use problem::{CertificateError, Problem};
 use wire::Name;
 use wire::certificate::Refusal;
-
-/// Why this node does not get a certificate now. The text contains the solution.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum CertificateError {
-    /// This node was revoked.
-    #[error("this machine was revoked: run `hopmesh leave`, then join again with a new invite")]
-    Revoked,
-    /// No admin has invited this node.
-    #[error("only machines that an admin has admitted get certificates: ask an admin for an invite")]
-    NotAdmitted,
-    /// The name is not one of this node's.
-    #[error(
-        "{0} is neither this machine's name nor one of its services: publish it first with `hopmesh publish`"
-    )]
-    NotOwn(Name),
-    /// No admin is connected.
-    #[error("no admin is online: start an admin's machine")]
-    NoAdmin,
-    /// The connected admins have an earlier protocol revision.
-    #[error("the admins that are online are too old for HTTPS: upgrade Hopmesh there")]
-    OldAdmins,
-    /// The admins have another zone.
-    #[error("the admins use another `dns.suffix` than this machine: set the same one on all machines")]
-    OtherZone,
-    /// The admins cannot sign for a full year, or at all.
-    #[error(
-        "the admins that are online need a new intermediate certificate: start the machine with the root key, \
-         or run `hopmesh recovery use`"
-    )]
-    NoIntermediate,
-    /// The admins do not agree that the name is this node's.
-    #[error("no admin has confirmed yet that the name belongs to this machine: check `hopmesh services`")]
-    Unconfirmed,
-    /// No usable answer has arrived.
-    #[error("no admin has sent a valid certificate yet: if this lasts, compare the machines' clocks")]
-    Unanswered,
-}
 
 impl Certificates {
     /// Why the certificate of a name, or the CA if `name` is `None`, is missing or not renewed.
@@ -61,30 +25,37 @@ impl Certificates {
         }
     }
 
-    /// One sentence for each certificate that is missing, expires soon, or was cut short.
-    pub(crate) fn problems(&self, context: &Context<'_>) -> Vec<String> {
-        let mut problems = vec![];
-        for name in self.wanted_names(context) {
-            let state = match self.store.leaf(&name).map(|leaf| leaf.days(&name)) {
-                None => "has no certificate yet".to_owned(),
-                Some(days) if !days.contains(&context.today) => "has no valid certificate".to_owned(),
-                Some(days) if days.end - context.today <= CERTIFICATE_WARNING_DAYS => {
-                    format!("loses its certificate in {} days", days.end - context.today)
-                }
-                Some(_) => continue,
-            };
-            let reason = self.why_missing(Some(&name), context);
-            problems.push(format!("{name}.{} {state}, because {reason}.", self.store.zone));
-        }
-        let intermediate = self.store.saved.intermediate.filter(|_| self.has_cut_short && context.is_admin());
-        let days_left = intermediate.map(|it| intermediate_days(&it).end.saturating_sub(context.today));
-        if let Some(days) = days_left.filter(|days| *days < CERTIFICATE_LIFE_DAYS) {
-            problems.push(format!(
-                "The HTTPS certificates that this admin issues end in {days} days, with its intermediate: start the \
-                 machine with the root key, or run `hopmesh recovery use`."
-            ));
+    /// One problem for each certificate that is missing, expires soon, or was cut short.
+    pub(crate) fn problems(&self, context: &Context<'_>) -> Vec<Problem> {
+        let names = self.wanted_names(context).into_iter();
+        let mut problems: Vec<Problem> = names.filter_map(|name| self.problem_of(&name, context)).collect();
+
+        if self.has_cut_short
+            && context.is_admin()
+            && let Some(intermediate) = &self.store.saved.intermediate
+        {
+            let days = intermediate_days(intermediate).end.saturating_sub(context.today);
+            if days < CERTIFICATE_LIFE_DAYS {
+                problems.push(Problem::IntermediateExpiresSoon { days });
+            }
         }
         problems
+    }
+
+    fn problem_of(&self, own_name: &Name, context: &Context<'_>) -> Option<Problem> {
+        let name = format!("{own_name}.{}", self.store.zone);
+        let cause = self.why_missing(Some(own_name), context);
+
+        let Some(leaf) = self.store.leaf(own_name) else {
+            return Some(Problem::CertificateMissing { name, cause });
+        };
+        let validity = leaf.days(own_name);
+        if !validity.contains(&context.today) {
+            return Some(Problem::CertificateInvalid { name, cause });
+        }
+
+        let days = validity.end - context.today;
+        (days <= CERTIFICATE_WARNING_DAYS).then_some(Problem::CertificateExpiresSoon { name, days, cause })
     }
 }
 
@@ -96,7 +67,7 @@ impl Context<'_> {
         } else if self.own().roles.is_public() {
             Err(CertificateError::NotAdmitted)
         } else if !self.is_own_name(name) {
-            Err(CertificateError::NotOwn(name.clone()))
+            Err(CertificateError::NotOwn(name.to_string()))
         } else {
             Ok(())
         }

@@ -10,6 +10,7 @@ use crate::members::has_lease_ended;
 use crate::node::DhtEvent;
 use crate::peer::Peer;
 use nat::Remote;
+use problem::Problem;
 use std::time::{Duration, Instant};
 use wire::credential::CLOCK_SKEW_S;
 use wire::open::Listing;
@@ -138,15 +139,17 @@ impl Membership {
         self.push(MembershipOutput::InvitesChanged);
     }
 
-    /// A sentence about a failed renewal or a refused listing.
-    pub(crate) fn lease_problem(&self) -> Option<String> {
+    /// A failed renewal or a refused listing.
+    pub(crate) fn lease_problem(&self) -> Option<Problem> {
         let is_unlisted = self.members.own().claims().roles.admission == Admission::Unlisted;
         match self.lease.failure {
-            Some((JoinError::Refused(refusal), _)) => Some(format!("An admin refuses to renew this membership: {refusal}.")),
-            Some((JoinError::Unusable, _)) => Some("An admin has sent a lease that is not valid now: check the clocks of both machines.".to_owned()),
-            Some(_) => Some("No admin answers, so this machine cannot renew its membership or begin to publish. It keeps trying.".to_owned()),
+            Some((JoinError::Refused(refusal), _)) => {
+                Some(Problem::RenewalRefused { reason: refusal.to_string() })
+            }
+            Some((JoinError::Unusable, _)) => Some(Problem::RenewalInvalid),
+            Some(_) => Some(Problem::RenewalUnanswered),
             None if is_unlisted && self.lease.asked == Some(Listing::Publisher) && !self.is_renewing() => {
-                Some("Others cannot see this machine's services, because the network has too many publishers. It keeps trying.".to_owned())
+                Some(Problem::TooManyPublishers)
             }
             None => None,
         }

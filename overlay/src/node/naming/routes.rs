@@ -31,6 +31,7 @@ use crate::node::Event;
 use crate::peer::{ConnectState, Peer};
 use crate::tables::Routes;
 use ipnet::IpNet;
+use problem::Problem;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use wire::record::{AdvertisedRoute, Content, ForwardingFault, Key};
@@ -93,8 +94,8 @@ pub struct RouterView {
     pub offer: Option<AdvertisedRoute>,
     /// Whether an admin has approved it.
     pub is_approved: bool,
-    /// Why it cannot forward the prefix, as a sentence with the solution.
-    pub problem: Option<String>,
+    /// Why it cannot forward the prefix.
+    pub problem: Option<Problem>,
 }
 
 /// Advertised routes, and what this node has decided about them.
@@ -420,9 +421,9 @@ impl Naming {
         views.into_iter().map(view).collect()
     }
 
-    /// One sentence for each subnet around this machine that it cannot reach, because the mesh takes it and no router
+    /// One problem for each subnet around this machine that it cannot reach, because the mesh takes it and no router
     /// answers.
-    pub(crate) fn lost_surroundings(&self, context: Context<'_>) -> Vec<String> {
+    pub(crate) fn lost_surroundings(&self, context: Context<'_>) -> Vec<Problem> {
         let is_silent = |node: &NodeId| {
             context
                 .peers
@@ -437,27 +438,27 @@ impl Naming {
         let is_around =
             |prefix: &&IpNet| self.subnets.is_nearby(prefix) && self.subnets.refusal_of(prefix).is_none();
         let lost = self.subnets.states.iter().filter(is_lost).map(|(prefix, _)| prefix).filter(is_around);
-        let problem = |prefix: &IpNet| {
-            let setting = self.subnets.consent.setting_without(prefix);
-            format!(
-                "This machine's local network overlaps with the subnet {prefix}, which it reaches through the mesh, but no router for it answers. Start the router. To use the machine's own routes instead, unencrypted, set {setting} and run `hopmesh reload`."
-            )
+        let problem = |prefix: &IpNet| Problem::LocalSubnetUnreachable {
+            prefix: prefix.to_string(),
+            accept: self.subnets.consent.accepted_without(prefix),
         };
         lost.map(problem).collect()
     }
 
-    /// One sentence for each approved prefix that is rejected, unless the owner does not want it.
-    pub(crate) fn refused_routes(&self) -> impl Iterator<Item = String> {
+    /// One problem for each approved prefix that is rejected, unless the owner does not want it.
+    pub(crate) fn refused_routes(&self) -> impl Iterator<Item = Problem> {
         self.subnets.states.iter().filter_map(|(prefix, state)| match state {
             RouteState::Rejected(RouteRefusal::NotAccepted | RouteRefusal::PublicMember)
             | RouteState::Active(_)
             | RouteState::Serving
             | RouteState::PendingApproval => None,
-            RouteState::Rejected(RouteRefusal::PublicAddresses) => Some(format!(
-                "The route to {prefix} is rejected, because it contains public addresses. Packets to it do not use the mesh. To accept it, set {} and run `hopmesh reload`.",
-                self.subnets.consent.setting_with(prefix)
-            )),
-            RouteState::Rejected(refusal) => Some(format!("The route to {prefix} is rejected: {refusal}.")),
+            RouteState::Rejected(RouteRefusal::PublicAddresses) => Some(Problem::PublicRouteRejected {
+                prefix: prefix.to_string(),
+                accept: self.subnets.consent.accepted_with(prefix),
+            }),
+            RouteState::Rejected(refusal) => {
+                Some(Problem::RouteRejected { prefix: prefix.to_string(), reason: refusal.to_string() })
+            }
         })
     }
 }

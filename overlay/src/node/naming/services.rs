@@ -14,19 +14,17 @@ use wire::service::{Sharing, Version};
 use wire::{Name, NodeId};
 use zeroize::Zeroizing;
 
-/// Why a service cannot be published. The text contains the solution.
+/// Why a service cannot be published. The text must suit any caller, so it names no command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PublishError {
     /// This node was revoked.
-    #[error("this machine was revoked: run `hopmesh leave`, then join again with a new invite")]
+    #[error("this machine was revoked")]
     Revoked,
     /// The name belongs to a machine.
     #[error("{0} is the name of a machine in this network: choose another name for the service")]
     NodeName(Name),
     /// The name belongs to another node, which does not share it with this one.
-    #[error(
-        "the service name {name} belongs to {holder}: choose another, publish it on {holder} again with `--allow-publisher NODE`, or ask an admin to run `hopmesh delegate NODE {name}`"
-    )]
+    #[error("the service name {name} belongs to {holder}")]
     Taken {
         /// The name.
         name: Name,
@@ -42,9 +40,7 @@ pub enum PublishError {
     )]
     WorkloadName(Name),
     /// A public member cannot own a name.
-    #[error(
-        "a machine that joined with the public link can only publish shared services: ask an admin to publish {0} with `--allow-publisher any`"
-    )]
+    #[error("a machine that joined with the public link can only publish shared services, and {0} is none")]
     NotShared(Name),
     /// Port 0.
     #[error("port 0 is not valid: use the port on which the service listens")]
@@ -67,7 +63,7 @@ pub enum PublishError {
     #[error("there are too many services: withdraw some; they still count for two hours")]
     TooMany,
     /// This node does not publish a service with this name and version.
-    #[error("this machine does not publish {0}: `hopmesh services` lists all services")]
+    #[error("this machine does not publish {0}")]
     NotPublished(String),
 }
 

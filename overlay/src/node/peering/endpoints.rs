@@ -7,6 +7,7 @@ use crate::node::PeeringQueries;
 use crate::node::directory::Directory;
 use crate::peer::Peer;
 use nat::Source;
+use problem::Problem;
 use std::net::SocketAddr;
 use std::time::Instant;
 use wire::endpoint::ENDPOINTS_MAX;
@@ -83,12 +84,11 @@ impl<'a> PeeringQueries<'a> {
         all
     }
 
-    /// A sentence if this node has a URL that it may not publish.
-    pub(crate) fn url_problem(self) -> Option<String> {
+    /// The problem if this node has a URL that it may not publish.
+    pub(crate) fn url_problem(self) -> Option<Problem> {
         let has_url =
             self.node.peering.own_endpoints.iter().flatten().any(|it| matches!(it, Endpoint::Url(_)));
-        let text = "Other machines do not learn this machine's `stream.url`, because it has joined without an invite: set it on an invited member instead.";
-        (has_url && self.node.membership.is_public()).then(|| text.to_owned())
+        (has_url && self.node.membership.is_public()).then_some(Problem::StreamUrlNeedsInvite)
     }
 
     /// The endpoints for an invite or a link: ours, then those of members that answer or relay enrolments. One of them

@@ -317,7 +317,7 @@ impl StatusQueries<'_> {
         let next_punch = escalation.filter(|_| is_relayed).and_then(nat::Escalation::next_try);
         let next_try = next_handshake.or(next_punch.map(|at| at.saturating_duration_since(now)));
         let (reason, advice) = match peer.and_then(|peer| self.revision_mismatch(peer, now)) {
-            Some((why, what)) => (why, vec![what]),
+            Some(problem) => advice::for_problem(&problem),
             None => match choice_reason(&view.shaping) {
                 Some(reason) => (reason, vec![]),
                 None => (reason(&situation), advise(&situation)),

@@ -55,7 +55,13 @@ fn days_left(lab: &Lab, at: usize, label: &str) -> Result<u64, CertificateError>
 }
 
 fn problems(lab: &Lab, at: usize) -> String {
-    lab.machines[at].node.certificates().certificate_problems(lab.now).concat()
+    lab.machines[at]
+        .node
+        .certificates()
+        .certificate_problems(lab.now)
+        .iter()
+        .map(ToString::to_string)
+        .collect()
 }
 
 fn send(lab: &mut Lab, from: usize, to: usize, message: CertificateMessage) {
@@ -81,7 +87,7 @@ fn only_the_owner_of_a_name_gets_its_certificate() {
     assert_eq!(days_left(&lab, 1, "web"), Ok(364));
     assert!(lab.machines[1].events.contains(&Event::Certified(name("web"))));
     let refused = lab.command(2, |node, now| node.certificates_mut().request_certificate(&name("web"), now));
-    assert_eq!(refused, Err(CertificateError::NotOwn(name("web"))));
+    assert_eq!(refused, Err(CertificateError::NotOwn(name("web").to_string())));
     let key = Key::of_admin(&lab.machines[2].identity.signing, ZONE).public();
     assert!(is_granted(&mut lab, 2, Subject::Name(name("c"), key)));
     for other in ["web", "a", "b", "unused"] {

@@ -42,11 +42,11 @@ fn a_machine_with_a_wrong_clock_stays_reachable_and_recovers() {
     with_each_wrong_clock(&["b"], |lab, wrong| {
         let other = 1 - wrong;
         assert!(reaches(lab, other, wrong) && reaches(lab, wrong, other));
-        assert!(lab.view(wrong).problems.iter().any(|problem| problem.contains("clock")));
+        assert!(lab.problems(wrong).iter().any(|problem| problem.contains("clock")));
         lab.set_clock(wrong, 0);
         lab.run(2 * SECOND);
         assert!(reaches(lab, other, wrong));
-        assert_eq!([lab.view(0).problems, lab.view(1).problems], [[""; 0]; 2]);
+        assert_eq!([lab.problems(0), lab.problems(1)], [[""; 0]; 2]);
     });
 }
 
@@ -140,9 +140,9 @@ fn status_warns_before_older_peers_reject_an_expiring_credential() {
         lab.set_clock(at, 1080 * DAY_S);
     }
     lab.run(3 * SECOND);
-    assert_eq!(lab.view(1).problems, [""; 0]);
+    assert_eq!(lab.problems(1), [""; 0]);
     speak_up_to(&mut lab, 2, Revision::FOURTH);
-    let problems = lab.view(1).problems;
+    let problems = lab.problems(1);
     assert!(problems[0].starts_with("In 15 days") && problems[0].contains("on old"), "{problems:?}");
 }
 
@@ -206,7 +206,7 @@ fn an_admin_with_a_wrong_clock_admits_machines_that_stay_members() {
         lab.restart(joined);
         lab.run(3 * SECOND);
         assert!(reaches(&mut lab, joined, 0), "{ahead_s}");
-        assert_eq!(lab.view(joined).problems, [""; 0]);
+        assert_eq!(lab.problems(joined), [""; 0]);
     }
 }
 
@@ -260,7 +260,7 @@ fn status_names_peers_whose_clocks_differ() {
         begin.iter().for_each(|at| lab.restart(*at));
         lab.run(SECOND);
         assert!(lab.connected(0, 1) && lab.connected(0, 2));
-        let problems = lab.view(0).problems;
+        let problems = lab.problems(0);
         assert!(
             problems.len() == 1 && problems[0].contains("b, c") && problems[0].contains(words),
             "{problems:?}"
@@ -268,6 +268,6 @@ fn status_names_peers_whose_clocks_differ() {
         set(&mut lab, UNIX_S);
         (0..3).for_each(|at| lab.restart(at));
         lab.run(SECOND);
-        assert_eq!(lab.view(0).problems, [""; 0], "{words}");
+        assert_eq!(lab.problems(0), [""; 0], "{words}");
     }
 }

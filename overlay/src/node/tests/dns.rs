@@ -61,7 +61,7 @@ fn concurrent_changes_of_dns_entries_converge() {
             .iter()
             .all(|it| it.node.access().policy().dns == lab.machines[0].node.access().policy().dns)
     );
-    assert!(lab.view(2).problems.iter().any(|problem| problem.contains("records of both")));
+    assert!(lab.problems(2).iter().any(|problem| problem.contains("records of both")));
 }
 
 #[test]

@@ -75,7 +75,7 @@ fn a_public_member_is_told_that_its_url_is_not_published() {
     let (mut lab, _) = garden();
     for (at, is_told) in [(0, false), (1, true)] {
         publish(&mut lab, at, &["wss://mesh.example"]);
-        assert_eq!(lab.view(at).problems.concat().contains("`stream.url`"), is_told);
+        assert_eq!(lab.problems(at).concat().contains("`stream.url`"), is_told);
     }
 }
 

@@ -285,7 +285,7 @@ fn a_relay_neither_amplifies_nor_misdirects_answers() {
     lab.run(SECOND);
     let forged = first(&lab, 1, 1, invite, [8; 32]);
     lab.arrive(&forged);
-    assert_eq!(numbers(&lab, 1), [], "a joiner with a wrong MAC must get no entry");
+    assert!(numbers(&lab, 1).is_empty(), "a joiner with a wrong MAC must get no entry");
     let flight = first(&lab, 1, 1, invite, key);
     lab.arrive(&flight);
     lab.run(SECOND);

@@ -232,7 +232,7 @@ fn a_node_that_missed_too_many_epochs_reports_the_possible_cause() {
     lab.restart(1);
     lab.run(30 * SECOND);
     assert!(!lab.connected(1, 0));
-    let problems = lab.view(1).problems;
+    let problems = lab.problems(1);
     assert!(problems.iter().any(|problem| problem.contains("new invite")), "{problems:?}");
 }
 
@@ -447,7 +447,7 @@ fn a_node_revoked_while_down_is_rejected_by_name_and_learns_nothing() {
     lab.run(20 * SECOND);
     assert_eq!(epoch(&lab, 2), 1);
     assert!(!lab.connected(2, 0) && !lab.connected(2, 1));
-    assert!(lab.view(2).problems.iter().any(|problem| problem.contains("that this machine was revoked")));
+    assert!(lab.problems(2).iter().any(|problem| problem.contains("that this machine was revoked")));
 }
 
 #[test]
@@ -523,13 +523,13 @@ fn a_lost_secret_is_replaced() {
     }
     lab.run(6 * SECOND);
     assert_eq!(epoch(&lab, 2), 1);
-    assert!(lab.view(2).problems.iter().any(|problem| problem.contains("epoch 2")));
+    assert!(lab.problems(2).iter().any(|problem| problem.contains("epoch 2")));
     lab.run(SECRET_LOST_AFTER + 10 * SECOND);
     for at in 0..3 {
         assert_eq!(epoch(&lab, at), 3, "{at}");
         assert_eq!(secret(&mut lab, at), secret(&mut lab, 0));
     }
-    assert!(lab.view(2).problems.is_empty());
+    assert!(lab.problems(2).is_empty());
 }
 
 #[test]

@@ -66,7 +66,7 @@ fn a_user_learns_why_its_exit_cannot_forward_unless_it_only_lacks_ipv6() {
         let faults = vec![ForwardingFault { prefix: prefix.parse().unwrap(), cause }];
         lab.command(1, |node, now| node.naming_mut().handle_forwarding_faults(faults, now));
         lab.run(SECOND);
-        let problems = lab.view(2).problems.concat();
+        let problems = lab.problems(2).concat();
         assert!(expected.map_or(problems.is_empty(), |text| problems.contains(text)), "{problems}");
         assert_eq!(came_by(&mut lab, 2, SITES[0]), Some(1), "a fault must not end the use of an exit");
     }
@@ -137,8 +137,7 @@ fn a_lost_exit_is_reported_and_not_replaced() {
     }
     choose(&mut lab, 2, Some(1));
     assert_eq!(came_by(&mut lab, 2, SITES[1]), None, "a family that the exit lacks must not be routed");
-    let problem =
-        |lab: &Lab| lab.view(2).problems.into_iter().find(|problem| problem.contains("uses the exit b"));
+    let problem = |lab: &Lab| lab.problems(2).into_iter().find(|problem| problem.contains("uses the exit b"));
     assert_eq!(problem(&lab), None);
     lab.machines[1].is_up = false;
     lab.run(60 * SECOND);

@@ -282,7 +282,7 @@ fn a_machine_revoked_while_offline_learns_why_it_is_refused() {
     lab.restart(1);
     lab.run(SECOND);
     assert!(!lab.connected(0, 1) && !lab.connected(1, 0));
-    let problems = lab.view(1).problems;
+    let problems = lab.problems(1);
     assert!(problems.iter().any(|p| p.starts_with("a, c say that this machine was revoked")), "{problems:?}");
     let refused = Event::RefusedBy("a".parse().unwrap(), HandshakeRefusal::Revoked);
     assert_eq!(lab.machines[1].events.iter().filter(|event| **event == refused).count(), 1);

@@ -374,6 +374,11 @@ impl Lab {
         self.machines[at].node.status().view(self.now)
     }
 
+    /// The problems of a machine, in words.
+    pub(crate) fn problems(&self, at: usize) -> Vec<String> {
+        self.view(at).problems.iter().map(ToString::to_string).collect()
+    }
+
     pub(crate) fn id(&self, at: usize) -> NodeId {
         self.machines[at].identity.node()
     }

@@ -73,10 +73,9 @@ fn cloned_keys_are_reported_everywhere_and_cause_little_traffic() {
     let mut lab = Lab::with(&["b", "c"]);
     let clone = lab.clone_machine(1);
     lab.run(200 * SECOND);
-    let tells =
-        |lab: &Lab, at: usize| lab.view(at).problems.iter().any(|problem| problem.contains("same keys"));
+    let tells = |lab: &Lab, at: usize| lab.problems(at).iter().any(|problem| problem.contains("same keys"));
     for at in [0, 1, 2, clone] {
-        assert!(tells(&lab, at), "{at}: {:?}", lab.view(at).problems);
+        assert!(tells(&lab, at), "{at}: {:?}", lab.problems(at));
     }
     let sent = lab.sent.len();
     lab.run(60 * SECOND);
@@ -96,7 +95,7 @@ fn a_restart_is_not_mistaken_for_a_clone() {
         lab.run(2 * SECOND);
         assert_eq!(lab.peer(0, 1).unwrap().state, PeerState::Connected);
     }
-    assert!(lab.view(0).problems.is_empty() && lab.view(1).problems.is_empty());
+    assert!(lab.problems(0).is_empty() && lab.problems(1).is_empty());
 }
 
 #[test]

@@ -93,7 +93,7 @@ fn a_node_without_the_latest_policy_denies_everything() {
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
     let is_closed = |lab: &Lab, at: usize| {
         lab.machines[at].tables.peers.iter().flatten().all(|row| row.filter.is_some())
-            && lab.view(at).problems.iter().any(|problem| problem.contains("denies all traffic"))
+            && lab.problems(at).iter().any(|problem| problem.contains("denies all traffic"))
     };
     let joiner = lab.enrol("c");
     assert!(is_closed(&lab, joiner));
@@ -175,7 +175,7 @@ fn a_version_that_an_admin_signs_after_its_revocation_is_dropped() {
     assert_eq!(document(&lab, 2), only(&["everyone"]));
     heal(&mut lab);
     assert_eq!([0, 2].map(|at| document(&lab, at)), [only(&[]), only(&[])]);
-    assert!(lab.view(2).problems.iter().any(|problem| problem.contains("were dropped")));
+    assert!(lab.problems(2).iter().any(|problem| problem.contains("were dropped")));
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn a_member_cannot_take_a_name_that_has_rules() {
         lab.command(0, |node, now| node.rename(Some(old), name(new), now)).unwrap();
         assert!(reaches(&mut lab, 1, 0), "{new}");
     }
-    assert!(lab.view(0).problems.iter().any(|problem| problem.contains("boss is now called chief")));
+    assert!(lab.problems(0).iter().any(|problem| problem.contains("boss is now called chief")));
     let again = lab.command(0, |node, now| node.rename(Some("chief"), name("head"), now));
     assert_eq!(again, Err(CommandError::FormerNameInPolicy(name("boss"))));
 }
@@ -211,7 +211,7 @@ fn tags_come_from_admins_and_expectations_follow_them() {
     let joiner = lab.move_in(applicant);
     lab.run(3 * SECOND);
     assert!(reaches(&mut lab, joiner, 0) && !reaches(&mut lab, 1, 0));
-    let fails = |lab: &Lab| lab.view(joiner).problems.iter().any(|problem| problem.contains("expectation"));
+    let fails = |lab: &Lab| lab.problems(joiner).iter().any(|problem| problem.contains("expectation"));
     assert!(!fails(&lab));
     assert_eq!(
         lab.command(1, |node, now| node.access_mut().tag("b", vec![name("staff")], now)),
@@ -247,7 +247,7 @@ fn an_unreadable_document_denies_everything() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, "default = 'allow'\nfrom-a-later-version = 1").unwrap();
     assert!(!reaches(&mut lab, 0, 1));
-    assert!(lab.view(1).problems.iter().any(|problem| problem.contains("access.toml line 2")));
+    assert!(lab.problems(1).iter().any(|problem| problem.contains("access.toml line 2")));
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn revoking_the_author_of_the_only_policy_opens_nothing() {
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     heal(&mut lab);
     assert!(!reaches(&mut lab, 0, 2));
-    assert!(lab.view(2).problems.iter().any(|problem| problem.contains("keeps its last rules")));
+    assert!(lab.problems(2).iter().any(|problem| problem.contains("keeps its last rules")));
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
     assert!(reaches(&mut lab, 0, 2));
 }

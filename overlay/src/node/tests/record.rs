@@ -152,7 +152,7 @@ fn a_revocation_ends_all_sessions_and_notifies_the_node() {
     }
     assert!(lab.view(2).is_revoked);
     assert_eq!(lab.machines[2].events.last(), Some(&Event::SelfRevoked));
-    assert!(lab.view(2).problems[0].contains("revoked"));
+    assert!(lab.problems(2)[0].contains("revoked"));
     assert!(lab.machines[2].tables.own_addresses().is_empty());
     lab.sent.clear();
     lab.run(300 * SECOND);
@@ -175,7 +175,7 @@ fn a_node_that_missed_its_revocation_learns_it_from_a_handshake() {
     lab.lose = Box::new(|_| false);
     lab.run(60 * SECOND);
     assert!(!lab.connected(2, 0) && !lab.connected(2, 1));
-    assert!(lab.view(2).problems.iter().any(|p| p.contains("that this machine was revoked")));
+    assert!(lab.problems(2).iter().any(|p| p.contains("that this machine was revoked")));
     lab.send(2, 0, b"still here?");
     lab.run(SECOND);
     assert!(lab.received(0).is_empty());

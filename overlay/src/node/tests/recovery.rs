@@ -45,7 +45,7 @@ fn a_member_replaces_a_lost_founder_with_the_recovery_key() {
     lab.restart(0);
     lab.run(30 * SECOND);
     assert!(!lab.connected(0, 2) && !lab.connected(2, 0) && !lab.connected(d, 0));
-    assert!(lab.view(0).problems.iter().any(|problem| problem.contains("revoked")));
+    assert!(lab.problems(0).iter().any(|problem| problem.contains("revoked")));
     assert!(lab.connected(2, d) && lab.view(2).own.roles.admin);
 }
 

@@ -89,7 +89,7 @@ fn rest(lab: &mut Lab) {
     assert_eq!(count(lab), before, "anti-entropy must be idle");
     for at in 0..lab.machines.len() {
         assert_eq!(lab.drops(at, DropReason::Record), 0, "at {at}");
-        assert_eq!(lab.view(at).problems, [""; 0], "at {at}");
+        assert_eq!(lab.problems(at), [""; 0], "at {at}");
     }
 }
 
@@ -235,7 +235,7 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
             ),
             (1, ["a supports protocol revisions 1 to 8, this machine 9 to 10", "Upgrade Hopmesh on a."]),
         ] {
-            let problems = lab.view(at).problems;
+            let problems = lab.problems(at);
             let sentence = format!("{}, so there is no session. {}", words[0], words[1]);
             assert!(problems.contains(&sentence), "{asks} asks: {problems:?}");
             let why = lab.machines[at].node.status().why(&lab.id(1 - at), lab.now).unwrap();
@@ -246,6 +246,6 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
         start_as(&mut lab, 0, (2, 9));
         lab.run(3 * SECOND);
         assert!(lab.connected(0, 1) && lab.connected(1, 0), "the nodes must connect after the upgrade");
-        (0..2).for_each(|at| assert!(!lab.view(at).problems.iter().any(|p| p.contains("revision")), "{at}"));
+        (0..2).for_each(|at| assert!(!lab.problems(at).iter().any(|p| p.contains("revision")), "{at}"));
     }
 }

@@ -128,13 +128,13 @@ fn a_router_that_cannot_forward_is_used_only_without_another_one() {
     let other = 3 - first;
     report_firewall(&mut lab, first, &[OFFICE]);
     assert_eq!(came_by(&mut lab, 3), Some(other));
-    assert!(lab.view(3).problems.is_empty(), "a router that is not in use is no problem");
+    assert!(lab.problems(3).is_empty(), "a router that is not in use is no problem");
     offer(&mut lab, other, &[]);
     lab.run(SECOND);
     assert_eq!(came_by(&mut lab, 3), Some(first));
-    assert!(lab.view(3).problems.concat().contains("192.168.9.0/24, because its firewall drops"));
+    assert!(lab.problems(3).concat().contains("192.168.9.0/24, because its firewall drops"));
     report_firewall(&mut lab, first, &[]);
-    assert!(lab.view(3).problems.is_empty());
+    assert!(lab.problems(3).is_empty());
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
         let networks = if local == OFFICE { lans(&[local]) } else { other_mesh(local) };
         lab.command(3, |node, _| node.naming_mut().handle_host_networks(networks, None));
         assert_eq!(refused(&lab, OFFICE), Some(RouteRefusal::Local(net(local))));
-        assert!(lab.view(3).problems.iter().any(|problem| problem.contains(OFFICE)), "{local}");
+        assert!(lab.problems(3).iter().any(|problem| problem.contains(OFFICE)), "{local}");
         let host = &lab.machines[3].host_routes;
         assert_eq!((&host.taken[..], &host.blocked[..]), (&[][..], &[net(OFFICE)][..]));
         let part = if net(OFFICE).contains(&net(local)) { local } else { OFFICE };
@@ -267,7 +267,7 @@ fn the_longer_prefix_wins_between_a_subnet_and_a_local_network() {
         assert_eq!((&host.taken[..], &host.nearby[..]), (&[net(OFFICE)][..], &[net(OFFICE)][..]));
         assert_eq!(host.local, direct.iter().copied().map(net).collect::<Vec<_>>(), "{lan} via {gateway}");
         assert!(came_by(&mut lab, 3).is_some());
-        assert_eq!(lab.view(3).problems, Vec::<String>::new());
+        assert_eq!(lab.problems(3), Vec::<String>::new());
     }
 }
 
@@ -287,7 +287,7 @@ fn a_subnet_does_not_take_the_part_of_a_wider_network_that_the_machine_is_in() {
 fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
     let mut lab = office();
     lab.command(3, |node, _| node.naming_mut().handle_host_networks(lans(&["192.168.9.128/25"]), None));
-    let is_told = |lab: &Lab| lab.view(3).problems.iter().any(|it| it.contains("no router for it answers"));
+    let is_told = |lab: &Lab| lab.problems(3).iter().any(|it| it.contains("no router for it answers"));
     for router in [1, 2] {
         lab.machines[router].is_up = false;
     }
@@ -295,7 +295,7 @@ fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
         came_by(&mut lab, 3);
         lab.run(SECOND);
     }
-    assert!(is_told(&lab), "{:?}", lab.view(3).problems);
+    assert!(is_told(&lab), "{:?}", lab.problems(3));
     let accept = Some(vec![net("10.0.0.0/8")]);
     lab.command(3, |node, _| node.naming_mut().handle_host_networks(lans(&["192.168.9.128/25"]), accept));
     let host = &lab.machines[3].host_routes;
@@ -351,10 +351,10 @@ fn members_keep_their_addresses_when_a_local_network_overlaps_the_mesh() {
         for member in 0..3 {
             assert!(host.members.contains(&lab.mesh(member)[0].into()), "{attached}: {:?}", host.members);
         }
-        assert!(lab.view(2).problems.iter().any(|problem| problem.contains(attached)), "{attached}");
+        assert!(lab.problems(2).iter().any(|problem| problem.contains(attached)), "{attached}");
     }
     lab.command(2, |node, _| node.naming_mut().handle_host_networks(lans(&[]), None));
-    assert_eq!((&lab.machines[2].host_routes.local[..], lab.view(2).problems.len()), (&[][..], 0));
+    assert_eq!((&lab.machines[2].host_routes.local[..], lab.problems(2).len()), (&[][..], 0));
 }
 
 #[test]
@@ -369,7 +369,7 @@ fn an_address_that_a_member_and_a_lan_claim_belongs_to_neither() {
     let host = &lab.machines[2].host_routes;
     assert!(host.blocked == [router] && !host.local.contains(&router) && !host.members.contains(&router));
     assert!(host.members.contains(&other));
-    assert!(lab.view(2).problems[0].contains("`routes.accept = [\"0.0.0.0/0\", \"10.7.0.0/24\"]`"));
+    assert!(lab.problems(2)[0].contains("`routes.accept = [\"0.0.0.0/0\", \"10.7.0.0/24\"]`"));
     lab.command(2, |node, _| node.naming_mut().handle_host_networks(lans(&["10.7.0.0/24"]), None));
     assert_eq!(lab.machines[2].tables.own_addresses(), &lab.mesh(2)[1..]);
     let objection = |accept| Consent::new(lans(&["10.0.0.0/8"]), accept, &lab.view(2).own).objection();
@@ -384,7 +384,7 @@ fn a_subnet_with_public_addresses_needs_consent() {
     for prefix in prefixes {
         approve(&mut lab, "b", prefix);
         assert_eq!(state(&lab, 2, prefix), Some(RouteState::Rejected(RouteRefusal::PublicAddresses)));
-        assert!(lab.view(2).problems.iter().any(|problem| problem.contains(&format!("\"{prefix}\"]`"))));
+        assert!(lab.problems(2).iter().any(|problem| problem.contains(&format!("\"{prefix}\"]`"))));
     }
     offer(&mut lab, 1, &[]);
     lab.run(SECOND);

@@ -154,7 +154,7 @@ fn delegation_overrides_a_claim_until_the_delegate_withdraws() {
     assert!((0..3).all(|at| seen(&lab, at) == Some((c_id, vec![c_id]))));
     assert!(lab.machines[1].events.contains(&Event::NameLost(name("web"), c_id, name("c"))));
     assert_eq!(lab.machines[1].node.naming().name_status(&name("web")), NameStatus::Taken(c_id));
-    assert!(lab.view(1).problems.iter().any(|problem| problem.contains("web belongs to c")));
+    assert!(lab.problems(1).iter().any(|problem| problem.contains("web belongs to c")));
     lab.command(c, |node, now| node.naming_mut().unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
     assert!(

@@ -27,7 +27,7 @@ fn an_unauthenticated_stream_is_closed_and_a_peers_stream_lasts_as_long_as_the_p
         node.transport.peers.get_mut(&b).unwrap().paths.handle_stream(Remote::Stream(2))
     });
     lab.run(STREAM_PROOF_TIME - SECOND);
-    assert_eq!(lab.machines[0].closed_streams, []);
+    assert!(lab.machines[0].closed_streams.is_empty());
     lab.run(2 * SECOND);
     assert_eq!(lab.machines[0].closed_streams, [1]);
     lab.run(STREAM_CHECK_INTERVAL * 3);

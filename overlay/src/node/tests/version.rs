@@ -181,6 +181,6 @@ fn an_accepting_response_without_a_common_revision_creates_no_session() {
         lab.arrive(&Flight { from, to, bytes, ttl: None });
         assert_eq!(lab.connected(0, 1), is_taken);
         assert_eq!(lab.drops(0, DropReason::Revision), u64::from(!is_taken));
-        assert_eq!(lab.view(0).problems.iter().any(|p| p.contains("Upgrade Hopmesh on this")), !is_taken);
+        assert_eq!(lab.problems(0).iter().any(|p| p.contains("Upgrade Hopmesh on this")), !is_taken);
     }
 }

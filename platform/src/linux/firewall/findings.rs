@@ -1,6 +1,9 @@
-//! The result of an inspection, and its wording for `status` and `doctor`.
+//! The result of an inspection.
 
+use problem::{Problem, firewall_reason, firewall_remedy};
 use wire::record::ForwardingFault;
+
+pub(super) use problem::Traffic;
 
 use super::remedy::Remedy;
 use crate::firewall::Audience;
@@ -26,18 +29,6 @@ pub(super) struct Obstacle {
     pub(super) remedy: Remedy,
 }
 
-/// A kind of traffic. Each one has its own message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Traffic {
-    Incoming,
-    Outgoing,
-    Forwarded,
-    FromSubnet,
-    FromMembers,
-    Queries,
-    ToMembers,
-}
-
 /// When an obstacle is a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Urgency {
@@ -51,14 +42,10 @@ pub(super) enum Urgency {
 }
 
 impl Findings {
-    /// One message for each kind of traffic that is needed and dropped, with the command that allows it.
+    /// One problem for each kind of traffic that is needed and dropped.
     #[must_use]
-    pub fn problems(&self, audience: Audience) -> Vec<String> {
-        let sentence = |group: &Vec<&Obstacle>| {
-            let Trouble { reason, to_do } = trouble(group);
-            format!("The firewall {reason}. To allow them, {to_do}.")
-        };
-        self.urgent_groups(audience).iter().map(sentence).collect()
+    pub fn problems(&self, audience: Audience) -> Vec<Problem> {
+        self.urgent_groups(audience).iter().map(|group| Blockade::new(group).into()).collect()
     }
 
     /// The same for `doctor`, which also mentions dropped traffic that is not needed.
@@ -69,10 +56,7 @@ impl Findings {
             |it: &&Obstacle| matches!(it.urgency, Urgency::IfServer | Urgency::IfExpected | Urgency::Never);
         let severity =
             if urgent.iter().flatten().all(is_server_only) { Outcome::Warning } else { Outcome::Failed };
-        let outcomes = urgent.iter().map(|group| {
-            let Trouble { reason, to_do } = trouble(group);
-            severity(Trouble { reason: format!("the firewall {reason}"), to_do })
-        });
+        let outcomes = urgent.iter().map(|group| severity(Blockade::new(group).trouble()));
         Outcome::worst(outcomes.collect(), || {
             if let Some(why) = self.unread.first() {
                 return Outcome::skipped(format!("cannot read the rules: {why}"));
@@ -106,32 +90,47 @@ impl Findings {
     }
 }
 
-/// Describes obstacles of one kind. The reason continues the words "the firewall".
-fn trouble(group: &[&Obstacle]) -> Trouble {
-    let culprit = &group[0].remedy.culprit;
-    let target = distinct(group.iter().map(|it| it.target.as_str())).join(" and ");
-    let effect = match group[0].traffic {
-        Traffic::Incoming => format!("packets to {target}, so other machines cannot connect to this one"),
-        Traffic::Outgoing => format!("packets from {target}, so this machine cannot connect to others"),
-        Traffic::Forwarded => {
-            format!("packets forwarded for {target}, so members cannot reach anything behind this machine")
+/// All obstacles of one kind. The fields are those of [`Problem::FirewallDrops`].
+struct Blockade {
+    traffic: Traffic,
+    target: String,
+    culprit: String,
+    commands: Vec<String>,
+    is_permanent: bool,
+    is_optional: bool,
+}
+
+impl Blockade {
+    fn new(group: &[&Obstacle]) -> Self {
+        let traffic = group[0].traffic;
+        let remedies = || group.iter().map(|it| &it.remedy);
+
+        let changes = remedies().map(|remedy| remedy.command.clone());
+        let finishes = remedies().filter_map(|remedy| remedy.finish.map(str::to_owned));
+        let is_to_servers = matches!(traffic, Traffic::FromMembers | Traffic::FromSubnet);
+
+        Self {
+            traffic,
+            target: distinct(group.iter().map(|it| it.target.as_str())).join(" and "),
+            culprit: group[0].remedy.culprit.clone(),
+            commands: distinct(changes.chain(finishes)),
+            is_permanent: remedies().all(|remedy| remedy.is_permanent),
+            is_optional: is_to_servers && group.iter().all(|it| it.urgency != Urgency::Always),
         }
-        Traffic::FromSubnet => format!("connections from a subnet to members, which leave through {target}"),
-        Traffic::FromMembers => format!("connections from members, which arrive on {target}"),
-        Traffic::Queries => format!("DNS queries on {target}, so users of this exit cannot resolve names"),
-        Traffic::ToMembers => format!("connections to members, which leave through {target}"),
-    };
-    let remedies = group.iter().map(|it| &it.remedy);
-    let commands = remedies.clone().map(|remedy| remedy.command.as_str());
-    let commands = distinct(commands.chain(remedies.clone().filter_map(|remedy| remedy.finish))).join(" && ");
-    let is_permanent = remedies.clone().all(|remedy| remedy.is_permanent);
-    let save = if is_permanent { "" } else { ", and add the same to the firewall's configuration" };
-    let is_optional = matches!(group[0].traffic, Traffic::FromMembers | Traffic::FromSubnet)
-        && group.iter().all(|it| it.urgency != Urgency::Always);
-    let less = if is_optional { "; a stricter rule for this interface also ends this message" } else { "" };
-    Trouble {
-        reason: format!("({culprit}) drops {effect}"),
-        to_do: format!("run `{commands}` as root{save}{less}"),
+    }
+
+    fn trouble(&self) -> Trouble {
+        Trouble {
+            reason: format!("the firewall {}", firewall_reason(self.traffic, &self.target, &self.culprit)),
+            to_do: firewall_remedy(&self.commands, self.is_permanent, self.is_optional),
+        }
+    }
+}
+
+impl From<Blockade> for Problem {
+    fn from(blockade: Blockade) -> Self {
+        let Blockade { traffic, target, culprit, commands, is_permanent, is_optional } = blockade;
+        Self::FirewallDrops { traffic, target, culprit, commands, is_permanent, is_optional }
     }
 }
 

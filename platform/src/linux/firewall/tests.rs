@@ -59,7 +59,11 @@ fn listed(table: &str, policy: &str, rules: &[Value]) -> Ruleset {
 
 /// The commands in the problems.
 fn commands(findings: &Findings, audience: Audience) -> Vec<String> {
-    findings.problems(audience).iter().map(|problem| problem.split('`').nth(1).unwrap().to_owned()).collect()
+    findings
+        .problems(audience)
+        .iter()
+        .map(|problem| problem.to_string().split('`').nth(1).unwrap().to_owned())
+        .collect()
 }
 
 fn is_open(lines: &[&str]) -> bool {
@@ -178,7 +182,7 @@ fn rules_and_verdict_maps_of_nftables_are_evaluated() {
     let port = json!({ "match": { "op": "==", "left": { "payload": { "protocol": "udp", "field": "dport" } }, "right": 41820 } });
     let dropped =
         inspected(&listed("mine", "accept", &[json!([port, { "counter": {} }, { "drop": null }])]), &[]);
-    assert!(dropped.problems(LAPTOP)[0].contains("rule 4 of chain in in table inet mine"));
+    assert!(dropped.problems(LAPTOP)[0].to_string().contains("rule 4 of chain in in table inet mine"));
     assert_eq!(commands(&dropped, LAPTOP), ["nft insert rule inet mine in udp dport 41820 accept"]);
     let states = |data: Value| [json!([{ "vmap": { "key": { "ct": { "key": "state" } }, "data": data } }])];
     let literal =

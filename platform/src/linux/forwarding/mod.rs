@@ -33,6 +33,7 @@ use std::path::Path;
 use anyhow::{Error, Result, anyhow};
 use ipnet::IpNet;
 use minicbor::{Decode, Encode};
+use problem::Problem;
 use wire::record::AdvertisedRoute;
 
 use super::netlink::Netlink;
@@ -174,12 +175,16 @@ impl Forwarding {
         }
     }
 
-    /// One sentence for each part of the plan that is not in effect.
-    pub(super) fn problems(&self) -> Vec<String> {
+    /// One problem for each part of the plan that is not in effect.
+    pub(super) fn problems(&self) -> Vec<Problem> {
         if let Some(failure) = &self.failure {
-            return vec![format!("Cannot configure the firewall: {failure}.")];
+            return vec![Problem::NftablesFailed { reason: failure.to_string() }];
         }
-        let switches = self.refused_switches.iter().map(|(switch, why)| format!("{}: {why}.", switch.loss()));
+
+        let switches = self.refused_switches.iter().map(|(switch, why)| Problem::KernelSettingRefused {
+            loss: switch.loss(),
+            reason: why.to_string(),
+        });
         switches.chain(self.refused_rules.iter().map(Refusal::problem)).collect()
     }
 

@@ -2,14 +2,11 @@
 //! often lack a module, and `nft` applies either all rules or none.
 
 use ipnet::IpNet;
+use problem::{Loss, Problem};
 
 use super::switch::Switch;
 use super::{ForwardingPlan, ruleset};
 use crate::linux::nftables;
-
-/// What does not work without [`Feature::Marks`].
-pub(super) const MARKS_LOSS: &str =
-    "The reverse-path filter (rp_filter) drops datagrams from an exit, and from peers in routed subnets";
 
 /// A part of a plan that the others do not need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,32 +96,19 @@ async fn check(plan: &ForwardingPlan, omitted: &[Feature]) -> Result<(), String>
 }
 
 impl Refusal {
-    /// A sentence for `status`.
-    pub(super) fn problem(&self) -> String {
-        let unforwarded;
+    pub(super) fn problem(&self) -> Problem {
         let (loss, modules) = match self.feature {
-            Feature::Guard => ("Neighbours can reach services at this machine's mesh addresses", "nf_tables"),
-            Feature::Confinement => ("Another VPN could take packets for the mesh", "nf_tables"),
-            Feature::Redirects => (
-                "The DNS server occupies port 53, and servers on 127.0.0.1 are not proxied until a restart",
-                "nf_tables, outside a user namespace",
-            ),
-            Feature::Names => ("Programs with musl may miss names of the mesh", "nf_tables"),
-            Feature::ContainerNames => {
-                ("Containers do not resolve names of the mesh", "nft_chain_nat, nft_nat and nft_fib_inet")
-            }
-            Feature::DirectReplies => {
-                ("Machines in routed subnets reach this one only through the mesh", "nft_ct")
-            }
-            Feature::Marks => (MARKS_LOSS, "nft_ct and nft_fib_inet"),
+            Feature::Guard => (Loss::Guard, "nf_tables"),
+            Feature::Confinement => (Loss::Confinement, "nf_tables"),
+            Feature::Redirects => (Loss::Redirects, "nf_tables, outside a user namespace"),
+            Feature::Names => (Loss::MuslNames, "nf_tables"),
+            Feature::ContainerNames => (Loss::ContainerNames, "nft_chain_nat, nft_nat and nft_fib_inet"),
+            Feature::DirectReplies => (Loss::DirectReplies, "nft_ct"),
+            Feature::Marks => (Loss::Marks, "nft_ct and nft_fib_inet"),
             Feature::Route(prefix) => {
-                unforwarded = format!("This machine does not forward to {prefix}");
-                (unforwarded.as_str(), "nft_ct, nft_chain_nat, nft_nat and nft_masq")
+                (Loss::Route(prefix.to_string()), "nft_ct, nft_chain_nat, nft_nat and nft_masq")
             }
         };
-        format!(
-            "{loss}, because nftables rejects a rule ({}): use a current kernel with {modules}.",
-            self.reason
-        )
+        Problem::NftablesRejectsRule { loss, modules: modules.to_owned(), reason: self.reason.clone() }
     }
 }

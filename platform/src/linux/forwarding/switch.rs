@@ -11,8 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Error, Result, anyhow};
 use ipnet::IpNet;
-
-use super::refusal::MARKS_LOSS;
+use problem::Loss;
 
 const IPV4: &str = "/proc/sys/net/ipv4/ip_forward";
 const IPV4_INTERFACES: &str = "/proc/sys/net/ipv4/conf";
@@ -119,12 +118,12 @@ impl Switch {
         Ok(was_off || !files.is_empty())
     }
 
-    /// What does not work while the switch is off, as the start of a sentence.
-    pub(super) fn loss(self) -> &'static str {
+    /// What does not work while the switch is off.
+    pub(super) fn loss(self) -> Loss {
         match self {
-            Self::V4 => "This machine does not forward IPv4",
-            Self::V6 => "This machine does not forward IPv6",
-            Self::Marks => MARKS_LOSS,
+            Self::V4 => Loss::Ipv4Forwarding,
+            Self::V6 => Loss::Ipv6Forwarding,
+            Self::Marks => Loss::Marks,
         }
     }
 

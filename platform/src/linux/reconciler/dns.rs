@@ -2,13 +2,14 @@
 
 use crate::host::{Journal, ResolverPlan};
 use crate::linux::resolver::{Obstacle, Resolver, ResolverKind, System};
+use problem::Problem;
 
 /// The machine's resolver, while the node uses it.
 #[derive(Default)]
 pub(super) struct HostDns {
     pub(super) managed: Option<(Resolver, ResolverPlan)>,
     /// Why the machine does not use our server.
-    pub(super) problem: Option<String>,
+    pub(super) problem: Option<Problem>,
     /// How the machine resolves names of the mesh. It is stored, because finding that out reads files.
     pub(super) description: Option<String>,
 }
@@ -67,10 +68,9 @@ impl HostDns {
             return;
         }
         if plan.servers.is_empty() {
-            self.problem =
-                Some("This machine cannot resolve names of the mesh, because our DNS server does not listen on port 53: solve its problems, or add an address with port 53 to `dns.listen`.".to_owned());
+            self.problem = Some(Problem::DnsNotOnPort53);
         } else if let Err(error) = resolver.apply(plan, journal).await {
-            self.problem = Some(format!("This machine does not resolve names of the mesh: {error}."));
+            self.problem = Some(Problem::ResolverNotConfigured { reason: error.to_string() });
         }
     }
 

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, anyhow};
 use ipnet::IpNet;
+use problem::Problem;
 
 use crate::host::{Interface, Journal, ResolverPlan, Routing};
 use crate::linux::forwarding::{self, Forwarding, ForwardingPlan};
@@ -18,7 +19,7 @@ pub(super) struct Link {
     pub(super) mtu: u32,
     pub(super) is_ipv4_only: bool,
     /// Why the interface lacks an address.
-    pub(super) problem: Option<String>,
+    pub(super) problem: Option<Problem>,
     pub(super) forwarding: Forwarding,
 }
 
@@ -52,9 +53,7 @@ impl Link {
             self.set_mtu(interface.mtu).await;
         }
         if is_readdressed && let Err(error) = self.netlink.replace_addresses(&self.name, addresses).await {
-            let problem = format!(
-                "Cannot assign the new addresses to the interface: {error}. Restart the node to try again."
-            );
+            let problem = Problem::AddressesNotAssigned { reason: error.to_string() };
             tracing::error!("{problem}");
             self.problem = Some(problem);
         }

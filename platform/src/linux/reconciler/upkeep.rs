@@ -1,6 +1,7 @@
 //! Decides when each part of the machine's configuration is checked: after a notification, and periodically only while
 //! it fails or if the kernel does not report its changes. Slows down if another program keeps changing a part.
 
+use problem::{HostPart, Problem};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -35,14 +36,14 @@ impl Part {
     pub(super) const ALL: [Self; 6] =
         [Self::Interface, Self::Routes, Self::Firewall, Self::Refused, Self::Forwarding, Self::Resolver];
 
-    /// The name of the part, for use in a sentence.
-    pub(super) fn name(self) -> &'static str {
+    /// The settings to which the part belongs.
+    pub(super) fn of_host(self) -> HostPart {
         match self {
-            Self::Interface => "the settings of the mesh interface",
-            Self::Routes => "the routes of the mesh",
-            Self::Firewall | Self::Refused => "this node's nftables rules",
-            Self::Forwarding => "the kernel's settings for forwarding",
-            Self::Resolver => "this machine's DNS configuration",
+            Self::Interface => HostPart::Interface,
+            Self::Routes => HostPart::Routes,
+            Self::Firewall | Self::Refused => HostPart::Rules,
+            Self::Forwarding => HostPart::Forwarding,
+            Self::Resolver => HostPart::Resolver,
         }
     }
 
@@ -121,22 +122,16 @@ impl Upkeep {
         repairs.retain(|at| now < *at + REPAIR_WINDOW);
         repairs.push(now);
         if repairs.len() <= REPAIRS_MAX {
-            tracing::warn!("another program changed {}: restored the original state", part.name());
+            tracing::warn!("another program changed {}: restored the original state", part.of_host().name());
         }
     }
 
-    /// One sentence for each part that another program keeps changing.
-    pub(super) fn problems(&self, now: Instant) -> Vec<String> {
+    /// One problem for each part that another program keeps changing.
+    pub(super) fn problems(&self, now: Instant) -> Vec<Problem> {
         let contested = self.0.iter().filter(|(_, schedule)| {
             schedule.repairs.iter().filter(|at| now < **at + REPAIR_WINDOW).count() > REPAIRS_MAX
         });
-        let problem = |(part, _): (&Part, _)| {
-            format!(
-                "Another program keeps changing {}, and this node undoes that every few seconds: find that program, and stop it from making these changes.",
-                part.name()
-            )
-        };
-        contested.map(problem).collect()
+        contested.map(|(part, _)| Problem::HostSettingContested { part: part.of_host() }).collect()
     }
 }
 
@@ -167,7 +162,7 @@ mod tests {
         }
         upkeep.suspect(&[Part::Routes, Part::Resolver], now);
         assert_eq!(upkeep.take_due(now), [Part::Routes]);
-        assert!(upkeep.problems(now)[0].contains("DNS"));
+        assert!(upkeep.problems(now)[0].to_string().contains("DNS"));
         assert_eq!(upkeep.deadline(), Some(now + REPAIR_PAUSE));
         assert_eq!(upkeep.take_due(now + REPAIR_PAUSE), [Part::Resolver]);
         assert_eq!(upkeep.deadline(), None);

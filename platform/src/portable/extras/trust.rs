@@ -39,7 +39,7 @@ fn change(work: impl FnOnce() -> Result<(), String>) -> Change {
     let error = match process::effective_uid() {
         0 => secure_folder().and_then(|()| work()).err(),
         _ if cfg!(windows) => Some("run this command as an administrator".to_owned()),
-        _ => Some("run this command with sudo".to_owned()),
+        _ => Some(format!("run this command {}", crate::advice::WITH_PRIVILEGES)),
     };
     Change { store: format!("the store {}", roots::STORE), error }
 }

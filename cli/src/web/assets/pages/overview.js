@@ -3,7 +3,7 @@
 import { html } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
 import { useView } from "../server.js";
-import { abridged, capitalised } from "../text.js";
+import { abridged } from "../text.js";
 import { TrafficChart } from "../ui/chart.js";
 import { Card, Copy, Loaded, Notice, Page, State } from "../ui/elements.js";
 import { MapLegend, PathMap } from "../ui/map.js";
@@ -19,12 +19,13 @@ export function Overview() {
   const routes = useView("routes").data?.routes;
   const history = useView("history");
   const problems = [
-    ...[...status.problems, ...(addOns?.problems ?? [])].map(splitProblem),
+    ...problemsOfNode(status),
+    ...(addOns?.problems ?? []).map(({ add_on, text }) => ({ tone: "warning", title: `Problem of ${add_on}`, text })),
     ...findings(network, services ?? [], routes ?? []),
   ];
   const step = services && nextStep(network, services);
   const notice = ({ url, action, ...content }) =>
-    html`<${Notice} key=${content.title} ...${content}>${url && html`<a class="button" href=${url}>${action}</a>`}<//>`;
+    html`<${Notice} key=${content.title + content.text} ...${content}>${url && html`<a class="button" href=${url}>${action}</a>`}<//>`;
   const isAllKnown = services && routes && addOns && !network.error;
   const health =
     isAllKnown && problems.every(({ tone }) => tone === "info") && html`<${State} tone="good" text="No problems" />`;
@@ -39,10 +40,14 @@ export function Overview() {
     <//>`;
 }
 
-// The daemon writes a problem, then a colon or a full stop, then the remedy.
-function splitProblem(sentence) {
-  const [, title, remedy] = sentence.match(/^([^`]{20,}?)[:.] (.+)$/s) ?? [];
-  return { tone: "warning", title: title ?? sentence, text: remedy && capitalised(remedy) };
+// A daemon of version 0.2 sends only sentences.
+function problemsOfNode({ problems, problem_details }) {
+  if (problem_details.length < problems.length) return problems.map((title) => ({ tone: "warning", title }));
+  return problem_details.map(({ severity, summary, remedy }) => ({
+    tone: severity === "error" ? "bad" : "warning",
+    title: summary,
+    text: remedy,
+  }));
 }
 
 // Things that need attention, although this machine works.

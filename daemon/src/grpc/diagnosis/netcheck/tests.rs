@@ -97,7 +97,7 @@ fn the_netcheck_reply_has_all_fields_of_the_view() {
 
 #[test]
 fn problems_are_reported_with_solutions() {
-    let said = |view: &Netcheck, reachability: &Reachability| problems(view, reachability);
+    let said = |view: &Netcheck, reachability: &Reachability| texts(problems(view, reachability));
     let none = Reachability::default();
     let hard = said(&view(), &none);
     assert!(hard.len() == 1 && hard[0].contains("UPnP"), "{hard:?}");

@@ -98,7 +98,7 @@ impl Consent {
             };
             Some(format!(
                 "the network's range {range} {conflict}. To let its members have addresses there, set {} in the configuration, and join again with the same invite",
-                self.setting_with(range)
+                problem::accept_setting(&self.accepted_with(range))
             ))
         })
     }
@@ -113,14 +113,14 @@ impl Consent {
         self.accepted().any(|accepted| accepted.contains(prefix))
     }
 
-    /// The setting that accepts a prefix in addition to those that are accepted now.
-    pub(super) fn setting_with(&self, prefix: &IpNet) -> String {
-        setting(self.accepted().chain([prefix]))
+    /// The value of `routes.accept` that accepts a prefix in addition to those that are accepted now.
+    pub(super) fn accepted_with(&self, prefix: &IpNet) -> Vec<String> {
+        self.accepted().chain([prefix]).map(IpNet::to_string).collect()
     }
 
-    /// The setting that no longer accepts a prefix.
-    pub(super) fn setting_without(&self, prefix: &IpNet) -> String {
-        setting(self.accepted().filter(|accepted| !accepted.contains(prefix)))
+    /// The value of `routes.accept` that no longer accepts a prefix.
+    pub(super) fn accepted_without(&self, prefix: &IpNet) -> Vec<String> {
+        self.accepted().filter(|accepted| !accepted.contains(prefix)).map(IpNet::to_string).collect()
     }
 
     fn accepted(&self) -> impl Iterator<Item = &IpNet> {
@@ -131,11 +131,6 @@ impl Consent {
         };
         lists.into_iter().flatten()
     }
-}
-
-fn setting<'a>(accepted: impl Iterator<Item = &'a IpNet>) -> String {
-    let all: Vec<String> = accepted.map(|prefix| format!("\"{prefix}\"")).collect();
-    format!("`routes.accept = [{}]`", all.join(", "))
 }
 
 fn is_narrow(prefix: &IpNet) -> bool {

@@ -5,6 +5,7 @@
 
 use super::{Context, Naming};
 use crate::tables::{ByFamily, Routes};
+use problem::{ExitAbsence, Problem};
 use wire::record::AdvertisedRoute;
 use wire::{Name, NodeId};
 
@@ -36,8 +37,8 @@ pub struct ExitView {
     pub families: ByFamily<bool>,
     /// Whether this machine has chosen it.
     pub is_chosen: bool,
-    /// Why it cannot forward, as a sentence with the solution.
-    pub problem: Option<String>,
+    /// Why it cannot forward.
+    pub problem: Option<Problem>,
 }
 
 impl Naming {
@@ -65,20 +66,16 @@ impl Naming {
         views
     }
 
-    /// One sentence if packets to the internet are being dropped.
-    pub(crate) fn exit_problem(&self, context: Context<'_>) -> Option<String> {
+    /// The reason why packets to the internet are being dropped.
+    pub(crate) fn exit_problem(&self, context: Context<'_>) -> Option<Problem> {
         let ExitView { name, state, problem, .. } = self.exit(context)?;
-        let why = match state {
-            ExitState::Reached => {
-                return problem.map(|problem| format!("{problem} Until then, choose another exit with `hopmesh exit use NODE`, or none with `hopmesh exit use none`."));
-            }
-            ExitState::Idle | ExitState::Silent => "does not answer",
-            ExitState::NotOffered => "is no longer an exit",
-            ExitState::Gone => "is no longer a member of the network",
+        let cause = match state {
+            ExitState::Reached => return problem,
+            ExitState::Idle | ExitState::Silent => ExitAbsence::Silent,
+            ExitState::NotOffered => ExitAbsence::NotOffered,
+            ExitState::Gone => ExitAbsence::Removed,
         };
-        Some(format!(
-            "This machine uses the exit {name}, which {why}, so all traffic to the internet is blocked. Choose another exit with `hopmesh exit use NODE`, or none with `hopmesh exit use none`."
-        ))
+        Some(Problem::ExitUnavailable { exit: name.to_string(), cause })
     }
 
     fn exit_view(&self, node: NodeId, context: Context<'_>) -> ExitView {

@@ -4,6 +4,7 @@
 
 use super::{Context, Naming, RouteState};
 use ipnet::IpNet;
+use problem::{ForwardingObstacle, Problem};
 use wire::record::{Content, FaultCause, ForwardingFault, Key, ROUTE_OFFERS_MAX};
 use wire::{Kind, Name, NodeId, Record};
 
@@ -42,28 +43,32 @@ impl Naming {
         faults.iter().find(|fault| fault.prefix == *prefix).map(|fault| fault.cause)
     }
 
-    /// A sentence with the solution, if the router `name` cannot forward `prefix`.
-    pub(super) fn router_problem(&self, node: &NodeId, name: &Name, prefix: &IpNet) -> Option<String> {
-        let cause = explain(self.fault(node, prefix)?, name);
-        Some(format!("The router {name} cannot forward packets to {prefix}, because {cause}."))
+    /// The problem if the router `name` cannot forward `prefix`.
+    pub(super) fn router_problem(&self, node: &NodeId, name: &Name, prefix: &IpNet) -> Option<Problem> {
+        let cause = obstacle(self.fault(node, prefix)?);
+        Some(Problem::RouterCannotForward { router: name.to_string(), prefix: prefix.to_string(), cause })
     }
 
-    /// A sentence with the solution, if the exit `name` cannot forward an address family. Many networks have no IPv6,
+    /// The problem if the exit `name` cannot forward an address family. Many networks have no IPv6,
     /// so a missing route for it is normal.
-    pub(super) fn exit_fault(&self, node: &NodeId, name: &Name) -> Option<String> {
+    pub(super) fn exit_fault(&self, node: &NodeId, name: &Name) -> Option<Problem> {
         let exits = self.subnets.offers.get(node)?.iter().filter(|offer| offer.is_exit());
         let faults = exits.filter_map(|offer| Some((offer.prefix, self.fault(node, &offer.prefix)?)));
         let is_abnormal =
             |(prefix, cause): &(IpNet, _)| prefix.addr().is_ipv4() || *cause != FaultCause::NoRoute;
         let (prefix, cause) = faults.filter(is_abnormal).min()?;
-        let traffic = if prefix.addr().is_ipv4() { "traffic" } else { "IPv6 traffic" };
-        let cause = explain(cause, name);
-        Some(format!("The exit {name} cannot forward {traffic} to the internet, because {cause}."))
+
+        Some(Problem::ExitCannotForward {
+            exit: name.to_string(),
+            is_ipv6: prefix.addr().is_ipv6(),
+            cause: obstacle(cause),
+            is_chosen: self.subnets.exit == Some(*node),
+        })
     }
 
-    /// One sentence for each router in use that has a fault, and for each of our own missing routes. The host reports
+    /// One problem for each router in use that has a fault, and for each of our own missing routes. The host reports
     /// our other faults.
-    pub(crate) fn fault_problems(&self, context: Context<'_>) -> Vec<String> {
+    pub(crate) fn fault_problems(&self, context: Context<'_>) -> Vec<Problem> {
         let mut problems = vec![];
         for (prefix, state) in &self.subnets.states {
             if let RouteState::Active(node) = state {
@@ -73,25 +78,22 @@ impl Naming {
         for fault in self.subnets.own_faults.iter().filter(|fault| fault.cause == FaultCause::NoRoute) {
             let Some(offer) = self.subnets.offer(&context.own().node, &fault.prefix) else { continue };
             if !offer.is_exit() {
-                problems.push(format!(
-                    "This machine is a router for {}, but has no route to it: connect it to that subnet, or run `hopmesh route withdraw {}`.",
-                    offer.subnet(),
-                    offer.prefix
-                ));
+                problems.push(Problem::RouterWithoutRoute {
+                    subnet: offer.subnet().to_string(),
+                    prefix: offer.prefix.to_string(),
+                });
             } else if offer.prefix.addr().is_ipv4() {
-                problems.push("This machine is an exit, but has no IPv4 route to the internet: connect it, or run `hopmesh exit withdraw`.".to_owned());
+                problems.push(Problem::ExitWithoutRoute);
             }
         }
         problems
     }
 }
 
-/// The cause and the solution.
-fn explain(cause: FaultCause, name: &Name) -> String {
-    let cause = match cause {
-        FaultCause::Refused => "its system refuses to enable forwarding",
-        FaultCause::Firewall => "its firewall drops the packets",
-        FaultCause::NoRoute => "it has no route there",
-    };
-    format!("{cause}: `hopmesh status` on {name} shows the solution")
+fn obstacle(cause: FaultCause) -> ForwardingObstacle {
+    match cause {
+        FaultCause::Refused => ForwardingObstacle::Refused,
+        FaultCause::Firewall => ForwardingObstacle::Firewall,
+        FaultCause::NoRoute => ForwardingObstacle::NoRoute,
+    }
 }

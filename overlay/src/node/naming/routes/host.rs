@@ -10,6 +10,7 @@
 use super::{Context, Naming, RouteRefusal, RouteState};
 use crate::members::Members;
 use ipnet::IpNet;
+use problem::Problem;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use wire::Claims;
@@ -124,8 +125,8 @@ impl Naming {
         is_ours || consent.networks.mesh_addresses.contains(&ip)
     }
 
-    /// One sentence if the mesh overlaps with a network of this machine, or with the internet.
-    pub(crate) fn range_problem(&self, members: &Members) -> Option<String> {
+    /// The problem if the mesh overlaps with a network of this machine, or with the internet.
+    pub(crate) fn range_problem(&self, members: &Members) -> Option<Problem> {
         let consent = &self.subnets.consent;
         let ranges = members.own().claims().network_prefixes();
         let overlap_with = |others: &[IpNet]| {
@@ -135,20 +136,15 @@ impl Naming {
             })
         };
         if let Some((range, part)) = overlap_with(&consent.ceded) {
-            let effect = if consent.is_public {
-                "this machine does not use them in the mesh"
-            } else {
-                "those that members have are blocked"
-            };
-            return Some(format!(
-                "The network's range {range} overlaps with addresses that this machine uses otherwise, in {part}, so {effect}. To give them to the members, set {} and run `hopmesh reload`.",
-                consent.setting_with(&range)
-            ));
+            return Some(Problem::RangeInOtherUse {
+                range: range.to_string(),
+                part: part.to_string(),
+                is_blocked: !consent.is_public,
+                accept: consent.accepted_with(&range),
+            });
         }
         let (range, other) = overlap_with(&consent.networks.attached)?;
-        Some(format!(
-            "The network's range {range} overlaps with {other}, to which this machine is connected, so machines there that have the address of a member are not reachable. Renumber {other}, or create a new Hopmesh network with another `network.ipv4_range`."
-        ))
+        Some(Problem::RangeOverlapsLocalNetwork { range: range.to_string(), local: other.to_string() })
     }
 }
 

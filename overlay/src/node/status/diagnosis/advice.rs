@@ -6,6 +6,7 @@
 use super::{PathView, Reach};
 use crate::peer::PeerState;
 use nat::Remote;
+use problem::Problem;
 use wire::{Dependence, Name, NatProfile, Ports};
 
 /// Two blocks of ports can be searched if the product of their sizes is at most this. With 6,000 datagrams from each
@@ -127,6 +128,12 @@ pub fn describe_nat(profile: &NatProfile) -> &'static str {
             "a NAT with a different random port for every peer: direct paths are only possible to peers with an easier NAT"
         }
     }
+}
+
+/// The reason and the advice for a peer that has no path because of a problem.
+pub(super) fn for_problem(problem: &Problem) -> (String, Vec<String>) {
+    let description = problem.describe();
+    (description.summary.trim_end_matches('.').to_owned(), Vec::from_iter(description.remedy))
 }
 
 /// Explains the current path: one sentence without a full stop.

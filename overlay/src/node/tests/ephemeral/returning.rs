@@ -32,7 +32,7 @@ fn it_keeps_its_name_and_address_if_they_are_still_free() {
         heal(&mut lab);
         assert!(reaches(&mut lab, 1, 2) && reaches(&mut lab, 2, 1));
         assert_eq!(seen(&lab, 1), Some((lab.id(2), vec![lab.id(2)])));
-        assert_eq!((lab.view(2).own, lab.view(2).problems), (before, vec![]));
+        assert_eq!((lab.view(2).own, lab.problems(2)), (before, vec![]));
     }
 }
 
@@ -63,7 +63,7 @@ fn it_never_takes_back_what_another_machine_has_got() {
         assert_eq!(lab.machines[1].node.select("ci").unwrap().node, lab.id(next));
         assert_eq!(seen(&lab, 1), Some((lab.id(next), vec![lab.id(next)])));
         assert!(reaches(&mut lab, 1, next) && !reaches(&mut lab, 2, 1));
-        let problems = lab.view(2).problems;
+        let problems = lab.problems(2);
         assert!(problems[0].starts_with("Another machine has got the name ci"), "{problems:?}");
 
         lab.restart(0);
@@ -129,7 +129,7 @@ fn it_does_not_take_addresses_from_guests() {
         lab.run(2 * MINUTE);
         let after = lab.view(2).own;
         assert!(!overlaps(&after), "{after:?}");
-        assert_eq!(lab.view(2).problems, [""; 0]);
+        assert_eq!(lab.problems(2), [""; 0]);
     }
 }
 

@@ -27,14 +27,14 @@ fn older_nodes_neither_hear_of_it_nor_are_dialled() {
         let ends = (lab.machines[runner].remote, lab.machines[1].remote);
         assert!(!lab.sent.iter().any(|flight| (flight.from, flight.to) == ends));
         assert_no_trace(&lab, 1, lab.id(runner));
-        let problems = lab.view(runner).problems;
+        let problems = lab.problems(runner);
         assert!(problems.len() == 1 && problems[0].ends_with("Upgrade Hopmesh on b."), "{problems:?}");
 
         lab.machines[1].revisions = Revisions::OURS;
         lab.restart(1);
         lab.run(10 * SECOND);
         assert!(reaches(&mut lab, runner, 1) && reaches(&mut lab, 1, runner));
-        assert_eq!(lab.view(runner).problems, [""; 0]);
+        assert_eq!(lab.problems(runner), [""; 0]);
     }
 }
 

@@ -100,7 +100,7 @@ fn all_nodes_agree_on_who_stays_after_a_partition_and_an_admin_revokes_the_other
             "at {at}"
         );
     }
-    assert!(lab.view(late).problems[0].contains("used up the invite"), "{:?}", lab.view(late).problems);
+    assert!(lab.problems(late)[0].contains("used up the invite"), "{:?}", lab.problems(late));
     let id = &invite.id.to_string()[..8];
     let log = agreed(&lab, &[1, 2, early]);
     assert_has(&log, &format!("c admitted early provisionally (invite {id})"));

@@ -97,7 +97,7 @@ fn a_public_member_accepts_only_the_routes_that_its_owner_lists() {
     let member = &lab.machines[MEMBER];
     assert_eq!(member.node.naming().routes()[2].state, RouteState::Rejected(RouteRefusal::PublicMember));
     assert!(member.host_routes.taken.is_empty() && member.host_routes.blocked.is_empty());
-    assert_eq!(lab.view(MEMBER).problems, [""; 0]);
+    assert_eq!(lab.problems(MEMBER), [""; 0]);
     lab.command(MEMBER, |node, _| {
         node.naming_mut().handle_host_networks(HostNetworks::default(), Some(vec![prefixes[0]]))
     });
@@ -117,7 +117,7 @@ fn a_public_member_does_not_override_existing_host_routes() {
         let tables = &lab.machines[MEMBER].tables;
         assert!(host.local[0].contains(&admin) && host.members.is_empty() && host.blocked.is_empty());
         assert_eq!(tables.routes.next(admin), None);
-        assert!(lab.view(MEMBER).problems[0].contains("`routes.accept = [\"10.160.0.0/12\"]`"));
+        assert!(lab.problems(MEMBER)[0].contains("`routes.accept = [\"10.160.0.0/12\"]`"));
         lab.command(MEMBER, |node, _| node.naming_mut().handle_host_networks(networks, Some(vec![range])));
         assert!(lab.machines[MEMBER].tables.routes.next(admin).is_some());
     }

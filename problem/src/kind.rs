@@ -1,0 +1,213 @@
+//! Every kind of problem.
+
+use serde::Serialize;
+
+use crate::{CertificateError, ExitAbsence, ForwardingObstacle, HostPart, ListenObstacle, Loss, Traffic};
+
+/// A condition that the owner of a machine should know about. It lasts until its cause ends.
+///
+/// The name of a variant is its [code](Problem::code), and scripts rely on it and on its fields: never rename either. A field
+/// that ends in `_s` is in seconds, and `reason` is a message of the system. Its `Display` has the words for people.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(tag = "code", content = "fields", rename_all = "kebab-case")]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the comment of a variant explains its fields")]
+pub enum Problem {
+    // Membership.
+    /// An admin has revoked this machine.
+    Revoked,
+    /// These machines refuse this one as revoked.
+    ReportedAsRevoked { machines: Vec<String> },
+    /// These machines consider our credentials outdated. `ahead_s` is how far their clock is ahead,
+    /// if it differs.
+    CredentialsRejected { machines: Vec<String>, ahead_s: Option<i64> },
+    /// Our credentials expire soon for these machines, which run an older version.
+    CredentialsExpireSoon { left_s: u64, machines: Vec<String> },
+    /// Another machine runs with the keys of this one.
+    OwnKeysDuplicated,
+    /// Two machines run with the keys of this peer.
+    PeerKeysDuplicated { machine: String },
+    /// No peer has sent the network key of this epoch.
+    NetworkKeyMissing { epoch: u32 },
+    /// Another machine has got the name or the address of this ephemeral one.
+    EphemeralDisplaced { name: String, address: String },
+    /// No admin has confirmed this provisional member yet, and little time is left.
+    ProvisionalEndsSoon { left_s: u64 },
+    /// No admin has confirmed this provisional member in time.
+    ProvisionalExpired,
+    /// Other machines have used up the invite of this provisional member.
+    ProvisionalInviteUsedUp,
+    /// An admin has closed the invite of this provisional member.
+    ProvisionalInviteClosed,
+    /// The network no longer has provisional members.
+    ProvisionalSwitchedOff,
+    /// The name or the address of this provisional member is taken.
+    ProvisionalDisplaced,
+    /// An admin of an open network refuses to renew this membership.
+    RenewalRefused { reason: String },
+    /// The renewed membership of an open network is not valid now.
+    RenewalInvalid,
+    /// No admin of an open network answers.
+    RenewalUnanswered,
+    /// An open network has no room for another member that publishes.
+    TooManyPublishers,
+
+    // Clocks and versions.
+    /// This machine's clock is earlier than its own credentials.
+    ClockBeforeCredentials { early_s: u64 },
+    /// The clocks of these machines are this far ahead of ours, or behind it.
+    ClocksDiffer { machines: Vec<String>, ahead_s: i64 },
+    /// These machines have no protocol revision in common with this one. Each range has its lowest
+    /// and its highest.
+    NoCommonRevision { machines: Vec<String>, theirs: [u16; 2], ours: [u16; 2] },
+
+    // Connections.
+    /// No peer answers.
+    NoPeerAnswers,
+    /// The DHT does not answer, and no peer is connected.
+    DhtSilentWhileAlone,
+    /// This machine is cut off, and cannot open a stream over TCP either.
+    StreamFailed { reason: String },
+    /// A member that has joined with a link has a `stream.url`.
+    StreamUrlNeedsInvite,
+    /// The port for `stream.url` cannot be opened.
+    StreamPortUnavailable { url: String, port: u16, reason: String },
+    /// A web server has the port of `stream.url`.
+    StreamPortInUse { url: String, path: String, port: u16, free_port: u16 },
+    /// An interface in `shaping.combine` does not exist.
+    UplinkMissing { interface: String },
+
+    // Findings of netcheck.
+    /// Neither UDP nor TCP reaches another node.
+    UdpAndTcpBlocked,
+    /// This machine's network blocks UDP.
+    UdpBlocked { uses_tcp: bool },
+    /// This machine has no address that others could dial.
+    NoAddress,
+    /// The NAT uses a different port for every peer.
+    HardNat,
+    /// No known node is reachable from outside.
+    NoAnchor,
+    /// The DHT does not answer.
+    DhtSilent,
+
+    // The access policy.
+    /// This machine has no policy yet, so it denies all traffic.
+    PolicyMissing,
+    /// A later policy exists than the one that this machine applies.
+    PolicyOutdated,
+    /// This machine cannot parse the policy, so it denies all traffic.
+    PolicyUnreadable { file: String, reason: String },
+    /// Two admins changed this file of the policy at the same time.
+    PolicyConflict { file: String },
+    /// A revoked admin's last changes to the policy were dropped.
+    PolicyRolledBack,
+    /// An expectation of the policy does not hold.
+    ExpectationFails { failure: String },
+    /// Rules call a machine by its former name.
+    PolicyUsesFormerName { former: String, current: String },
+    /// A Rego document has failed for these machines, so it allows them nothing.
+    RegoFailed { document: String, from: String, to: String, reason: String },
+
+    // Routes and exits.
+    /// The chosen exit is unavailable, so internet traffic is blocked.
+    ExitUnavailable { exit: String, cause: ExitAbsence },
+    /// An exit cannot forward one address family.
+    ExitCannotForward { exit: String, is_ipv6: bool, cause: ForwardingObstacle, is_chosen: bool },
+    /// The file with the chosen exit is damaged, so the kill switch is closed.
+    ExitChoiceLost,
+    /// This machine is an exit, but has no route to the internet.
+    ExitWithoutRoute,
+    /// The router of a subnet cannot forward to it.
+    RouterCannotForward { router: String, prefix: String, cause: ForwardingObstacle },
+    /// This machine advertises a subnet as `prefix`, but has no route to it.
+    RouterWithoutRoute { subnet: String, prefix: String },
+    /// A route without masquerading cannot work in userspace.
+    RouteNeedsTun { prefix: String },
+    /// An approved subnet overlaps with the mesh or with this machine's own network.
+    RouteRejected { prefix: String, reason: String },
+    /// An approved subnet contains public addresses.
+    PublicRouteRejected { prefix: String, accept: Vec<String> },
+    /// A subnet around this machine is routed through the mesh, and no router answers.
+    LocalSubnetUnreachable { prefix: String, accept: Vec<String> },
+    /// This machine uses a part of the network's range otherwise.
+    RangeInOtherUse { range: String, part: String, is_blocked: bool, accept: Vec<String> },
+    /// The network's range overlaps with a local network.
+    RangeOverlapsLocalNetwork { range: String, local: String },
+
+    // Services and names.
+    /// This machine publishes under names that belong to another one.
+    ServiceNameTaken { names: Vec<String>, holder: String },
+    /// This machine publishes under the names of other machines.
+    ServiceNamedLikeMachine { names: Vec<String> },
+    /// A service in the configuration was refused.
+    ServiceNotPublished { service: String, reason: String },
+    /// The proxy of a service cannot listen.
+    ServiceNotProxied { service: String, target: String, reason: String },
+    /// A service fails its health check.
+    ServiceUnhealthy { service: String, version: Option<String>, server: String, reason: String },
+    /// The machines cannot store all published services.
+    RegistryFull,
+    /// A name has never had a certificate.
+    CertificateMissing { name: String, cause: CertificateError },
+    /// The certificate of a name has expired, or this machine's clock is wrong.
+    CertificateInvalid { name: String, cause: CertificateError },
+    /// The certificate of a name is not being renewed.
+    CertificateExpiresSoon { name: String, days: u32, cause: CertificateError },
+    /// This admin's intermediate certificate ends within a year.
+    IntermediateExpiresSoon { days: u32 },
+    /// The DNS server could not start.
+    DnsServerFailed { reason: String },
+    /// The DNS server cannot listen at one of its addresses.
+    DnsCannotListen { address: String, cause: ListenObstacle },
+    /// The DNS server does not listen on port 53, so the machine's resolver cannot use it.
+    DnsNotOnPort53,
+    /// The machine's resolver cannot be changed.
+    ResolverNotConfigured { reason: String },
+
+    // This machine.
+    /// A firewall drops traffic of a port or an interface. `commands` allow it, for good if
+    /// `is_permanent`. If `is_optional`, a stricter rule is enough.
+    FirewallDrops {
+        traffic: Traffic,
+        target: String,
+        culprit: String,
+        commands: Vec<String>,
+        is_permanent: bool,
+        is_optional: bool,
+    },
+    /// A setting of this machine cannot be changed.
+    HostNotConfigured { part: HostPart, reason: String },
+    /// Another program keeps undoing a setting of this node.
+    HostSettingContested { part: HostPart },
+    /// nftables is missing, or rejects all rules.
+    NftablesFailed { reason: String },
+    /// nftables rejects the rules of one feature.
+    NftablesRejectsRule { loss: Loss, modules: String, reason: String },
+    /// A setting of the kernel cannot be changed.
+    KernelSettingRefused { loss: Loss, reason: String },
+    /// The interface did not get its new addresses.
+    AddressesNotAssigned { reason: String },
+    /// The interface has no IPv6 address.
+    Ipv6Off,
+    /// The machine refuses to mark packets.
+    MarksRefused,
+    /// On Windows or macOS, another interface has a route for addresses of the mesh.
+    RouteBypassesMesh { prefix: String, others: usize },
+    /// The system keeps its own route for multicast.
+    MulticastRouteKept { prefix: String },
+    /// An exit is chosen, but this system has no kill switch.
+    KillSwitchUnsupported,
+    /// Routes are advertised, but this system cannot forward.
+    ForwardingUnsupported,
+    /// State files cannot be written.
+    StateNotSaved { files: Vec<String>, reason: String },
+    /// Changed settings take effect only at a start.
+    RestartNeeded { keys: Vec<String> },
+    /// The SOCKS5 and HTTP proxy cannot listen.
+    ProxyCannotListen { reason: String },
+    /// The endpoint of the metrics cannot listen.
+    MetricsCannotListen { address: String, reason: String },
+    /// A file with the permissions of a program has an error.
+    CallerFileInvalid { path: String, reason: String },
+}

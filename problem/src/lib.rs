@@ -1,0 +1,105 @@
+//! The problems that a node reports, as data.
+//!
+//! Every crate that finds a problem returns a [`Problem`]. The API and `--json` carry its code and its fields, and only the
+//! edges turn it into words. Nothing may parse those words.
+//!
+//! To add a problem, add a variant in `kind.rs`, its words in `words.rs`, and a row in `docs/reference/problems.md`.
+
+mod detail;
+mod kind;
+mod words;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde_json::Value;
+
+pub use detail::{
+    CertificateError, ExitAbsence, ForwardingObstacle, HostPart, ListenObstacle, Loss, Traffic,
+};
+pub use kind::Problem;
+pub use words::{accept_setting, firewall_reason, firewall_remedy};
+
+/// How serious a problem is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// The node works, but less well, or not for long.
+    Warning,
+    /// Something does not work.
+    Error,
+}
+
+/// A problem in words.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Description {
+    /// How serious it is.
+    pub severity: Severity,
+    /// What is wrong, in whole sentences.
+    pub summary: String,
+    /// What to do, in whole sentences. `None` if the summary quotes a message of the system, which is the best advice.
+    pub remedy: Option<String>,
+}
+
+impl Problem {
+    /// The stable name of this kind of problem, such as `no-peer-answers`.
+    #[must_use]
+    pub fn code(&self) -> String {
+        text(&self.to_json()["code"])
+    }
+
+    /// The fields that have a value, by name. A list or an object is written as JSON.
+    #[must_use]
+    pub fn fields(&self) -> BTreeMap<String, String> {
+        let json = self.to_json();
+        let fields = json["fields"].as_object().into_iter().flatten();
+        let present = fields.filter(|(_, value)| !value.is_null());
+        present.map(|(name, value)| (name.clone(), text(value))).collect()
+    }
+
+    fn to_json(&self) -> Value {
+        serde_json::to_value(self).expect("no problem contains a map")
+    }
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// The summary, and then the remedy.
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Description { summary, remedy, .. } = self.describe();
+        match remedy {
+            Some(remedy) => write!(f, "{summary} {remedy}"),
+            None => f.write_str(&summary),
+        }
+    }
+}
+
+impl std::error::Error for Problem {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_has_a_code_and_its_fields_as_texts() {
+        let problem = Problem::CredentialsRejected { machines: vec!["a".into(), "b".into()], ahead_s: None };
+        assert_eq!(problem.code(), "credentials-rejected");
+        assert_eq!(problem.fields(), [("machines".to_owned(), r#"["a","b"]"#.to_owned())].into());
+
+        let problem = Problem::ExitUnavailable { exit: "e".into(), cause: ExitAbsence::NotOffered };
+        assert_eq!(problem.fields()["cause"], "not-offered");
+
+        assert_eq!(Problem::Ipv6Off.code(), "ipv6-off");
+        assert!(Problem::Ipv6Off.fields().is_empty());
+    }
+
+    #[test]
+    fn a_long_list_of_machines_is_shortened_only_in_the_words() {
+        let problem =
+            Problem::ReportedAsRevoked { machines: ["a", "b", "c", "d", "e"].map(String::from).into() };
+        assert!(problem.to_string().starts_with("a, b, c and 2 more say that"), "{problem}");
+        assert_eq!(problem.fields()["machines"], r#"["a","b","c","d","e"]"#);
+    }
+}

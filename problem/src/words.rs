@@ -1,0 +1,694 @@
+//! The words for each problem. Only the edges use them: the API's server, the command line and the log.
+
+use wire::rough_time;
+
+use crate::{
+    CertificateError, Description, ExitAbsence, ForwardingObstacle, ListenObstacle, Loss, Problem, Severity,
+    Traffic,
+};
+
+/// Most names that one sentence lists.
+const LISTED_MAX: usize = 3;
+
+/// With a port after it, this command lists the programs that use the port.
+const FIND_PORT: &str = cfg_select! {
+    windows => { "netstat -ano | findstr :" }
+    target_os = "macos" => { "sudo lsof -i :" }
+    _ => { "ss -lnp sport = :" }
+};
+
+impl Problem {
+    /// Describes the problem to a user of the command line on this system.
+    #[must_use]
+    #[expect(clippy::too_many_lines, reason = "a table with one row for each problem")]
+    pub fn describe(&self) -> Description {
+        match self {
+            // Membership.
+            Self::Revoked => error("This machine was revoked.").remedy(
+                "To rejoin the network, run `hopmesh leave`, then `hopmesh join` with a new \
+                 invite.",
+            ),
+            Self::ReportedAsRevoked { machines } => {
+                let says = agree(machines, "says", "say");
+                let machines = listed(machines);
+                error(format!("{machines} {says} that this machine was revoked."))
+                    .remedy("Ask an admin, or rejoin with `hopmesh leave` and a new invite.")
+            }
+            Self::CredentialsRejected { machines, ahead_s } => credentials_rejected(machines, *ahead_s),
+            Self::CredentialsExpireSoon { left_s, machines } => {
+                let left = rough_time(*left_s);
+                let machines = listed(machines);
+                warning(format!(
+                    "In {left}, this machine's credentials expire for the older Hopmesh on \
+                 {machines}."
+                ))
+                .remedy("Upgrade it there, or start an admin's machine, which renews them.")
+            }
+            Self::OwnKeysDuplicated => error(
+                "Another machine uses the same keys as this one: one is a copy of the other, \
+                 such as a cloned virtual machine.",
+            )
+            .remedy(
+                "On the copy, run `hopmesh down` and `hopmesh leave`, then `hopmesh join` \
+                 with a new invite.",
+            ),
+            Self::PeerKeysDuplicated { machine } => error(format!(
+                "Two machines run as {machine} with the same keys: one is a copy of the \
+                 other, such as a cloned virtual machine."
+            ))
+            .remedy(
+                "On the copy, run `hopmesh down` and `hopmesh leave`, then `hopmesh join` \
+                 with a new invite.",
+            ),
+            Self::NetworkKeyMissing { epoch } => error(format!(
+                "The network key was rotated (epoch {epoch}), but no peer has sent the new \
+                 key to this machine."
+            ))
+            .remedy(
+                "Either the peers do not have it yet, or an admin has excluded this machine: \
+                 ask an admin.",
+            ),
+            Self::EphemeralDisplaced { name, address } => error(format!(
+                "Another machine has got the name {name} or the address {address} of this \
+                 ephemeral machine."
+            ))
+            .remedy("Start an admin's machine, which replaces it."),
+            Self::ProvisionalEndsSoon { left_s } => {
+                let left = rough_time(*left_s);
+                warning(format!("This provisional membership ends in {left}."))
+                    .remedy("Start an admin's machine, which confirms it.")
+            }
+            Self::ProvisionalExpired => error("No admin has confirmed this machine in time.")
+                .remedy("Run `hopmesh leave`, then `hopmesh join` with a new invite."),
+            Self::ProvisionalInviteUsedUp => error(
+                "Other machines have used up the invite of this one, so it is no longer a \
+                 member.",
+            )
+            .remedy("Run `hopmesh leave`, then `hopmesh join` with a new invite."),
+            Self::ProvisionalInviteClosed => {
+                error("An admin has closed the invite of this machine without confirming it.")
+                    .remedy("Run `hopmesh leave`, then `hopmesh join` with a new invite.")
+            }
+            Self::ProvisionalSwitchedOff => {
+                error("This network no longer has provisional members, such as this machine.")
+                    .remedy("Run `hopmesh leave`, then `hopmesh join` with a new invite.")
+            }
+            Self::ProvisionalDisplaced => error(
+                "The name or the address of this provisional member is taken, so other \
+                 machines refuse it.",
+            )
+            .remedy("Start an admin's machine, which replaces them."),
+            Self::RenewalRefused { reason } => {
+                error(format!("An admin refuses to renew this membership: {reason}."))
+            }
+            Self::RenewalInvalid => error("An admin has sent a lease that is not valid now.")
+                .remedy("Check the clocks of both machines."),
+            Self::RenewalUnanswered => warning(
+                "No admin answers, so this machine cannot renew its membership or begin to \
+                 publish.",
+            )
+            .remedy("It keeps trying."),
+            Self::TooManyPublishers => warning(
+                "Others cannot see this machine's services, because the network has too many \
+                 publishers.",
+            )
+            .remedy("It keeps trying."),
+
+            // Clocks and versions.
+            Self::ClockBeforeCredentials { early_s } => {
+                let early = rough_time(*early_s);
+                warning(format!("This machine's clock is {early} before the date of its own credentials."))
+                    .remedy("Set it with `timedatectl set-ntp true` or `date --set`.")
+            }
+            Self::ClocksDiffer { machines, ahead_s } => {
+                let machines = listed(machines);
+                let apart = apart(*ahead_s);
+                warning(format!("The clock of {machines} was {apart} this machine's at the last handshake."))
+                    .remedy(
+                        "Set the clock that is wrong. Until then, invites and links may expire at the \
+                 wrong time.",
+                    )
+            }
+            Self::NoCommonRevision { machines, theirs, ours } => no_common_revision(machines, *theirs, *ours),
+
+            // Connections.
+            Self::NoPeerAnswers => error("No peer answers.").remedy(
+                "Check that this machine's network allows outgoing UDP; `hopmesh netcheck` \
+                 and `hopmesh why NODE` show details. After missing more than 16 revocations, \
+                 rejoin with `hopmesh leave` and a new invite.",
+            ),
+            Self::DhtSilentWhileAlone => {
+                warning("The DHT, through which members find each other, does not answer either.")
+                    .remedy("Allow UDP to the internet, or set `dht.bootstrap` to a DHT node.")
+            }
+            Self::StreamFailed { reason } => error(format!("This machine {reason}.")),
+            Self::StreamUrlNeedsInvite => warning(
+                "Other machines do not learn this machine's `stream.url`, because it has \
+                 joined without an invite.",
+            )
+            .remedy("Set it on an invited member instead."),
+            Self::StreamPortUnavailable { url, port, reason } => {
+                warning(format!("Cannot accept streams for {url} on TCP port {port}: {reason}."))
+                    .remedy("Set `stream.listen` to another port, and forward the URL to it.")
+            }
+            Self::StreamPortInUse { url, path, port, free_port } => warning(format!(
+                "Cannot accept streams for {url} on TCP port {port}, because another program \
+                 uses it."
+            ))
+            .remedy(format!(
+                "Set `stream.listen = {free_port}`, and let your web server forward the URL. \
+                 Caddy: `reverse_proxy {path} 127.0.0.1:{free_port}`. nginx: `location = \
+                 {path} {{ proxy_pass http://127.0.0.1:{free_port}; proxy_http_version 1.1; \
+                 proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade; \
+                 proxy_set_header X-Forwarded-For $remote_addr; }}`."
+            )),
+            Self::UplinkMissing { interface } => {
+                warning(format!("The interface {interface} is missing, so it is not combined."))
+                    .remedy("Connect it, or correct `shaping.combine`.")
+            }
+
+            // Findings of netcheck.
+            Self::UdpAndTcpBlocked => error("Neither UDP nor TCP reaches another node.")
+                .remedy("Check this machine's network connection."),
+            Self::UdpBlocked { uses_tcp } => {
+                let effect = if *uses_tcp { ", so traffic uses TCP, which is slower" } else { "" };
+                warning(format!("This network blocks UDP{effect}.")).remedy("Allow outgoing UDP.")
+            }
+            Self::NoAddress => error("This machine has no address at which others can reach it.")
+                .remedy("Check its network connection."),
+            Self::HardNat => warning(
+                "The NAT uses a different port for every peer, so connections to peers behind \
+                 such NATs are relayed.",
+            )
+            .remedy(
+                "Turn on UPnP, PCP or NAT-PMP on the router, or forward a UDP port and add it \
+                 to `addresses.advertise`.",
+            ),
+            Self::NoAnchor => warning("No anchor is known.").remedy(
+                "Keep at least one node running that is reachable from outside, with a public \
+                 address or a forwarded UDP port.",
+            ),
+            Self::DhtSilent => warning("The DHT does not answer.")
+                .remedy("Check that UDP to the internet is allowed, or set `dht.bootstrap`."),
+
+            // The access policy.
+            Self::PolicyMissing => error(
+                "This machine lacks the latest access policy and denies all traffic until \
+                 another machine sends it.",
+            )
+            .remedy("If no machine has it, run `hopmesh policy set FILE` as an admin."),
+            Self::PolicyOutdated => warning(
+                "This machine lacks the latest access policy and keeps its last rules until \
+                 another machine sends it.",
+            )
+            .remedy("If no machine has it, run `hopmesh policy set FILE` as an admin."),
+            Self::PolicyUnreadable { file, reason } => error(format!(
+                "This machine denies all traffic, because it cannot read the access policy \
+                 ({file} {reason})."
+            ))
+            .remedy("Upgrade Hopmesh, or run `hopmesh policy edit` as an admin."),
+            Self::PolicyConflict { file } => warning(format!(
+                "Two admins changed {file} at the same time, and only one of the changes \
+                 applies."
+            ))
+            .remedy("`hopmesh policy log` shows both."),
+            Self::PolicyRolledBack => {
+                warning("A revoked admin's last changes to the access policy were dropped.")
+                    .remedy("Check `hopmesh policy show`.")
+            }
+            Self::ExpectationFails { failure } => {
+                warning(format!("An expectation of the access policy fails: {failure}."))
+                    .remedy("Correct the tags, or run `hopmesh policy edit`.")
+            }
+            Self::PolicyUsesFormerName { former, current } => warning(format!(
+                "{former} is now called {current}, and rules with the old name will stop \
+                 matching."
+            ))
+            .remedy("Run `hopmesh policy edit`."),
+            Self::RegoFailed { document, from, to, reason } => {
+                let effect = if from == to {
+                    format!("grants nothing to {from}")
+                } else {
+                    format!("allows nothing from {from} to {to}")
+                };
+                error(format!("{document} {effect}, because it failed: {reason}."))
+            }
+
+            // Routes and exits.
+            Self::ExitUnavailable { exit, cause } => {
+                let cause = exit_absence(*cause);
+                error(format!(
+                    "This machine uses the exit {exit}, which {cause}, so all traffic to the \
+                 internet is blocked."
+                ))
+                .remedy(
+                    "Choose another exit with `hopmesh exit use NODE`, or none with `hopmesh exit \
+                 use none`.",
+                )
+            }
+            Self::ExitCannotForward { exit, is_ipv6, cause, is_chosen } => {
+                exit_cannot_forward(exit, *is_ipv6, *cause, *is_chosen)
+            }
+            Self::ExitChoiceLost => error(
+                "The kill switch blocks all traffic outside the mesh, because exit.state is \
+                 damaged or cannot be read.",
+            )
+            .remedy("Run `hopmesh exit use NODE`, or `hopmesh exit use none`."),
+            Self::ExitWithoutRoute => {
+                error("This machine is an exit, but has no IPv4 route to the internet.")
+                    .remedy("Connect it, or run `hopmesh exit withdraw`.")
+            }
+            Self::RouterCannotForward { router, prefix, cause } => {
+                let cause = forwarding_obstacle(*cause);
+                error(format!("The router {router} cannot forward packets to {prefix}, because {cause}."))
+                    .remedy(format!("`hopmesh status` on {router} shows the solution."))
+            }
+            Self::RouterWithoutRoute { subnet, prefix } => {
+                error(format!("This machine is a router for {subnet}, but has no route to it."))
+                    .remedy(format!("Connect it to that subnet, or run `hopmesh route withdraw {prefix}`."))
+            }
+            Self::RouteNeedsTun { prefix } => {
+                error(format!("The route to {prefix} does not work with --userspace."))
+                    .remedy("Advertise it again without --no-snat.")
+            }
+            Self::RouteRejected { prefix, reason } => {
+                warning(format!("The route to {prefix} is rejected: {reason}."))
+            }
+            Self::PublicRouteRejected { prefix, accept } => {
+                let setting = accept_setting(accept);
+                warning(format!(
+                    "The route to {prefix} is rejected, because it contains public addresses. \
+                 Packets to it do not use the mesh."
+                ))
+                .remedy(format!("To accept it, set {setting} and run `hopmesh reload`."))
+            }
+            Self::LocalSubnetUnreachable { prefix, accept } => {
+                let setting = accept_setting(accept);
+                error(format!(
+                    "This machine's local network overlaps with the subnet {prefix}, which it \
+                 reaches through the mesh, but no router for it answers."
+                ))
+                .remedy(format!(
+                    "Start the router. To use the machine's own routes instead, unencrypted, set \
+                 {setting} and run `hopmesh reload`."
+                ))
+            }
+            Self::RangeInOtherUse { range, part, is_blocked, accept } => {
+                let effect = if *is_blocked {
+                    "those that members have are blocked"
+                } else {
+                    "this machine does not use them in the mesh"
+                };
+                let setting = accept_setting(accept);
+                warning(format!(
+                    "The network's range {range} overlaps with addresses that this machine uses \
+                 otherwise, in {part}, so {effect}."
+                ))
+                .remedy(format!("To give them to the members, set {setting} and run `hopmesh reload`."))
+            }
+            Self::RangeOverlapsLocalNetwork { range, local } => warning(format!(
+                "The network's range {range} overlaps with {local}, to which this machine is \
+                 connected, so machines there that have the address of a member are not \
+                 reachable."
+            ))
+            .remedy(format!(
+                "Renumber {local}, or create a new Hopmesh network with another \
+                 `network.ipv4_range`."
+            )),
+
+            // Services and names.
+            Self::ServiceNameTaken { names, holder } => service_name_taken(names, holder),
+            Self::ServiceNamedLikeMachine { names } => {
+                let names = listed(names);
+                warning(format!(
+                    "This machine publishes services under the names of other machines, so others \
+                 ignore them: {names}."
+                ))
+                .remedy("Choose other names.")
+            }
+            Self::ServiceNotPublished { service, reason } => {
+                error(format!("Service {service} from the configuration is not published: {reason}."))
+            }
+            Self::ServiceNotProxied { service, target, reason } => {
+                error(format!("Service {service} cannot be proxied to {target}: {reason}."))
+            }
+            Self::ServiceUnhealthy { service, version, server, reason } => {
+                let option =
+                    version.as_ref().map(|version| format!(" --version {version}")).unwrap_or_default();
+                warning(format!("Service {service} is unhealthy ({reason}).")).remedy(format!(
+                    "Start or repair its server at {server}, or run `hopmesh unpublish \
+                 {service}{option}`."
+                ))
+            }
+            Self::RegistryFull => warning(
+                "More services are published than the machines of this network can store, so \
+                 some cannot be found.",
+            )
+            .remedy("Increase `registry.full_replication_max` on all machines."),
+            Self::CertificateMissing { name, cause } => {
+                certificate(Severity::Error, &format!("{name} has no certificate yet"), cause)
+            }
+            Self::CertificateInvalid { name, cause } => {
+                certificate(Severity::Error, &format!("{name} has no valid certificate"), cause)
+            }
+            Self::CertificateExpiresSoon { name, days, cause } => {
+                certificate(Severity::Warning, &format!("{name} loses its certificate in {days} days"), cause)
+            }
+            Self::IntermediateExpiresSoon { days } => warning(format!(
+                "The HTTPS certificates that this admin issues end in {days} days, with its \
+                 intermediate."
+            ))
+            .remedy("Start the machine with the root key, or run `hopmesh recovery use`."),
+            Self::DnsServerFailed { reason } => error(format!("The DNS server is not running: {reason}.")),
+            Self::DnsCannotListen { address, cause } => dns_cannot_listen(address, cause),
+            Self::DnsNotOnPort53 => error(
+                "This machine cannot resolve names of the mesh, because our DNS server does \
+                 not listen on port 53.",
+            )
+            .remedy("Solve its problems, or add an address with port 53 to `dns.listen`."),
+            Self::ResolverNotConfigured { reason } => {
+                error(format!("This machine does not resolve names of the mesh: {reason}."))
+            }
+
+            // This machine.
+            Self::FirewallDrops { traffic, target, culprit, commands, is_permanent, is_optional } => {
+                let reason = firewall_reason(*traffic, target, culprit);
+                let to_do = firewall_remedy(commands, *is_permanent, *is_optional);
+                error(format!("The firewall {reason}.")).remedy(format!("To allow them, {to_do}."))
+            }
+            Self::HostNotConfigured { part, reason } => {
+                let part = part.name();
+                error(format!("Cannot configure {part}: {reason}."))
+            }
+            Self::HostSettingContested { part } => {
+                let part = part.name();
+                warning(format!(
+                    "Another program keeps changing {part}, and this node undoes that every few \
+                 seconds."
+                ))
+                .remedy("Find that program, and stop it from making these changes.")
+            }
+            Self::NftablesFailed { reason } => error(format!("Cannot configure the firewall: {reason}.")),
+            Self::NftablesRejectsRule { loss, modules, reason } => {
+                let loss = lost(loss);
+                warning(format!("{loss}, because nftables rejects a rule ({reason})."))
+                    .remedy(format!("Use a current kernel with {modules}."))
+            }
+            Self::KernelSettingRefused { loss, reason } => {
+                let loss = lost(loss);
+                error(format!("{loss}: {reason}."))
+            }
+            Self::AddressesNotAssigned { reason } => {
+                error(format!("Cannot assign the new addresses to the interface: {reason}."))
+                    .remedy("Restart the node to try again.")
+            }
+            Self::Ipv6Off => {
+                let how = if cfg!(target_os = "linux") {
+                    "run `sysctl -w net.ipv6.conf.all.disable_ipv6=0`, and boot without `ipv6.disable=1`"
+                } else {
+                    "switch IPv6 on"
+                };
+                warning("IPv6 is switched off, so this machine uses only IPv4 in the mesh.")
+                    .remedy(format!("To change that, {how}."))
+            }
+            Self::MarksRefused => warning(
+                "Some peers may be unreachable, because this machine refuses to mark packets \
+                 (SO_MARK), which exits and peers inside routed subnets need.",
+            )
+            .remedy("Run the node in a sandbox that permits it."),
+            Self::RouteBypassesMesh { prefix, others } => {
+                let more = if *others > 0 { format!(" (and {others} more)") } else { String::new() };
+                error(format!(
+                    "Another interface has a route to {prefix}{more}, so packets for these \
+                 addresses can leave unencrypted instead of through the mesh."
+                ))
+                .remedy("Remove that route, or leave the network whose DHCP server sets it.")
+            }
+            Self::MulticastRouteKept { prefix } => warning(format!(
+                "This system keeps its own route to {prefix}, which `broadcast.default_route` \
+                 cannot replace."
+            ))
+            .remedy("Switch that off, and select the mesh interface in the programs."),
+            Self::KillSwitchUnsupported => {
+                error("Hopmesh has no kill switch for this system, so the machine cannot use an exit.")
+                    .remedy(
+                        "Run the node with --userspace, whose proxy can use one. Otherwise, run \
+                 `hopmesh exit use none`.",
+                    )
+            }
+            Self::ForwardingUnsupported => error(
+                "Hopmesh cannot make this system forward packets, as a subnet router or an \
+                 exit must.",
+            )
+            .remedy(
+                "Run the node with --userspace, which forwards TCP and UDP. Otherwise, \
+                 withdraw the routes.",
+            ),
+            Self::StateNotSaved { files, reason } => {
+                let files = files.join(", ");
+                error(format!("Cannot save a state file: {reason}. Not saved: {files}.")).remedy(
+                    "The node retries every few seconds; until then, it enrols no machines, and a \
+                 reboot may lose new changes.",
+                )
+            }
+            Self::RestartNeeded { keys } => {
+                let keys = keys.join(", ");
+                warning(format!("The configuration of {keys} has changed."))
+                    .remedy("Restart the node to apply it.")
+            }
+            Self::ProxyCannotListen { reason } => error(format!("The proxy cannot listen ({reason})."))
+                .remedy("Change `proxy.listen`, and run `hopmesh reload`."),
+            Self::MetricsCannotListen { address, reason } => {
+                warning(format!("Cannot serve metrics at {address}: {reason}."))
+                    .remedy("Set `listen` in [metrics] to another loopback port.")
+            }
+            Self::CallerFileInvalid { path, reason } => {
+                warning(format!("{path} permits nothing until it is corrected: {reason}."))
+            }
+        }
+    }
+}
+
+fn error(summary: impl Into<String>) -> Description {
+    Description { severity: Severity::Error, summary: summary.into(), remedy: None }
+}
+
+fn warning(summary: impl Into<String>) -> Description {
+    Description { severity: Severity::Warning, summary: summary.into(), remedy: None }
+}
+
+impl Description {
+    fn remedy(self, remedy: impl Into<String>) -> Self {
+        Self { remedy: Some(remedy.into()), ..self }
+    }
+}
+
+fn credentials_rejected(machines: &[String], ahead_s: Option<i64>) -> Description {
+    let considers = agree(machines, "considers", "consider");
+    let rejects = agree(machines, "rejects", "reject");
+    let machines = listed(machines);
+
+    let remedy = match ahead_s.map(apart) {
+        Some(apart) => format!("The clock there is {apart} this machine's: set the clock that is wrong."),
+        None => "The clocks agree: start an admin's machine, which renews the credentials.".to_owned(),
+    };
+    error(format!("{machines} {considers} this machine's credentials outdated, and {rejects} its sessions."))
+        .remedy(remedy)
+}
+
+fn no_common_revision(machines: &[String], theirs: [u16; 2], ours: [u16; 2]) -> Description {
+    let supports = agree(machines, "supports", "support");
+    let machines = listed(machines);
+    let noun = if theirs[0] == theirs[1] { "revision" } else { "revisions" };
+    let outdated = if ours[1] < theirs[0] { "this machine" } else { &machines };
+
+    let [theirs, ours] = [theirs, ours].map(range);
+    error(format!(
+        "{machines} {supports} protocol {noun} {theirs}, this machine {ours}, so there is no session."
+    ))
+    .remedy(format!("Upgrade Hopmesh on {outdated}."))
+}
+
+fn range([lowest, highest]: [u16; 2]) -> String {
+    if lowest == highest { lowest.to_string() } else { format!("{lowest} to {highest}") }
+}
+
+fn exit_absence(absence: ExitAbsence) -> &'static str {
+    match absence {
+        ExitAbsence::Silent => "does not answer",
+        ExitAbsence::NotOffered => "is no longer an exit",
+        ExitAbsence::Removed => "is no longer a member of the network",
+    }
+}
+
+fn exit_cannot_forward(exit: &str, is_ipv6: bool, cause: ForwardingObstacle, is_chosen: bool) -> Description {
+    let traffic = if is_ipv6 { "IPv6 traffic" } else { "traffic" };
+    let cause = forwarding_obstacle(cause);
+
+    let mut remedy = format!("`hopmesh status` on {exit} shows the solution.");
+    if is_chosen {
+        remedy += " Until then, choose another exit with `hopmesh exit use NODE`, or none with \
+                   `hopmesh exit use none`.";
+    }
+    error(format!("The exit {exit} cannot forward {traffic} to the internet, because {cause}."))
+        .remedy(remedy)
+}
+
+fn forwarding_obstacle(obstacle: ForwardingObstacle) -> &'static str {
+    match obstacle {
+        ForwardingObstacle::Refused => "its system refuses to enable forwarding",
+        ForwardingObstacle::Firewall => "its firewall drops the packets",
+        ForwardingObstacle::NoRoute => "it has no route there",
+    }
+}
+
+/// The line of the configuration that accepts exactly these prefixes.
+#[must_use]
+pub fn accept_setting(prefixes: &[String]) -> String {
+    format!("`routes.accept = {prefixes:?}`")
+}
+
+fn service_name_taken(names: &[String], holder: &str) -> Description {
+    let noun = agree(names, "name", "names");
+    let belongs = agree(names, "belongs", "belong");
+    let it = agree(names, "it", "them");
+    let names = listed(names);
+
+    let summary = format!(
+        "The service {noun} {names} {belongs} to {holder}, so others ignore the instances on this \
+         machine."
+    );
+    warning(summary).remedy(format!(
+        "Choose another name, or have {it} shared by {holder} or delegated to this machine \
+         by an admin."
+    ))
+}
+
+fn certificate(severity: Severity, state: &str, cause: &CertificateError) -> Description {
+    let (fact, advice) = cause.words();
+    let remedy = format!("{}{}.", advice[..1].to_uppercase(), &advice[1..]);
+    Description { severity, summary: format!("{state}, because {fact}."), remedy: Some(remedy) }
+}
+
+impl CertificateError {
+    /// The fact and the advice, each as a clause.
+    pub(crate) fn words(&self) -> (String, &'static str) {
+        let (fact, advice) = match self {
+            Self::Revoked => {
+                ("this machine was revoked", "run `hopmesh leave`, then join again with a new invite")
+            }
+            Self::NotAdmitted => {
+                ("only machines that an admin has admitted get certificates", "ask an admin for an invite")
+            }
+            Self::NotOwn(name) => (
+                &*format!("{name} is neither this machine's name nor one of its services"),
+                "publish it first with `hopmesh publish`",
+            ),
+            Self::NoAdmin => ("no admin is online", "start an admin's machine"),
+            Self::OldAdmins => ("the admins that are online are too old for HTTPS", "upgrade Hopmesh there"),
+            Self::OtherZone => {
+                ("the admins use another `dns.suffix` than this machine", "set the same one on all machines")
+            }
+            Self::NoIntermediate => (
+                "the admins that are online need a new intermediate certificate",
+                "start the machine with the root key, or run `hopmesh recovery use`",
+            ),
+            Self::Unconfirmed => (
+                "no admin has confirmed yet that the name belongs to this machine",
+                "check `hopmesh services`",
+            ),
+            Self::Unanswered => {
+                ("no admin has sent a valid certificate yet", "if this lasts, compare the machines' clocks")
+            }
+        };
+        (fact.to_owned(), advice)
+    }
+}
+
+fn dns_cannot_listen(address: &str, cause: &ListenObstacle) -> Description {
+    let failure = |reason: &str| error(format!("The DNS server cannot listen at {address}: {reason}."));
+    match cause {
+        ListenObstacle::InUse { port } => failure("another program uses the port")
+            .remedy(format!("Find it with `{FIND_PORT}{port}`, and keep it off this address.")),
+        ListenObstacle::NotPermitted => failure("the port needs CAP_NET_BIND_SERVICE")
+            .remedy("Run hopmesh as the service that `hopmesh install` creates, or as root."),
+        ListenObstacle::NoIpv6 => {
+            failure("this machine has no IPv6").remedy("Its IPv4 addresses are not affected.")
+        }
+        ListenObstacle::Other { reason } => failure(reason).remedy("Check `dns.listen`."),
+    }
+}
+
+/// What a firewall does, as words that continue "the firewall". `target` is a port or an interface.
+#[must_use]
+pub fn firewall_reason(traffic: Traffic, target: &str, culprit: &str) -> String {
+    let effect = match traffic {
+        Traffic::Incoming => format!("packets to {target}, so other machines cannot connect to this one"),
+        Traffic::Outgoing => format!("packets from {target}, so this machine cannot connect to others"),
+        Traffic::Forwarded => format!(
+            "packets forwarded for {target}, so members cannot reach anything behind this \
+             machine"
+        ),
+        Traffic::FromSubnet => format!("connections from a subnet to members, which leave through {target}"),
+        Traffic::FromMembers => format!("connections from members, which arrive on {target}"),
+        Traffic::Queries => format!("DNS queries on {target}, so users of this exit cannot resolve names"),
+        Traffic::ToMembers => format!("connections to members, which leave through {target}"),
+    };
+    format!("({culprit}) drops {effect}")
+}
+
+/// How to open a firewall, as a clause. The arguments are those of [`Problem::FirewallDrops`].
+#[must_use]
+pub fn firewall_remedy(commands: &[String], is_permanent: bool, is_optional: bool) -> String {
+    let mut remedy = format!("run `{}` as root", commands.join(" && "));
+    if !is_permanent {
+        remedy += ", and add the same to the firewall's configuration";
+    }
+    if is_optional {
+        remedy += "; a stricter rule for this interface also ends this message";
+    }
+    remedy
+}
+
+/// The start of a sentence about what does not work.
+fn lost(loss: &Loss) -> String {
+    let text = match loss {
+        Loss::Guard => "Neighbours can reach services at this machine's mesh addresses",
+        Loss::Confinement => "Another VPN could take packets for the mesh",
+        Loss::Redirects => {
+            "The DNS server occupies port 53, and servers on 127.0.0.1 are not proxied until a \
+             restart"
+        }
+        Loss::MuslNames => "Programs with musl may miss names of the mesh",
+        Loss::ContainerNames => "Containers do not resolve names of the mesh",
+        Loss::DirectReplies => "Machines in routed subnets reach this one only through the mesh",
+        Loss::Marks => {
+            "The reverse-path filter (rp_filter) drops datagrams from an exit, and from peers in \
+             routed subnets"
+        }
+        Loss::Ipv4Forwarding => "This machine does not forward IPv4",
+        Loss::Ipv6Forwarding => "This machine does not forward IPv6",
+        Loss::Route(prefix) => &format!("This machine does not forward to {prefix}"),
+    };
+    text.to_owned()
+}
+
+/// The form of a word that agrees with the number of names.
+fn agree(names: &[String], singular: &'static str, plural: &'static str) -> &'static str {
+    if names.len() == 1 { singular } else { plural }
+}
+
+/// `a, b, c and 4 more`.
+fn listed(names: &[String]) -> String {
+    let (shown, more) = names.split_at(names.len().min(LISTED_MAX));
+    match more.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+/// `2 hours ahead of`.
+fn apart(ahead_s: i64) -> String {
+    let direction = if ahead_s > 0 { "ahead of" } else { "behind" };
+    format!("{} {direction}", rough_time(ahead_s.unsigned_abs()))
+}

@@ -1,0 +1,154 @@
+//! What a user of the command line can do about an error. The errors themselves name no command, because programs get them too.
+
+use std::error::Error;
+use std::io::ErrorKind;
+
+use overlay::{CommandError, JoinError, PublishError};
+use platform::advice::{CHANGE_OWNER, WITH_PRIVILEGES};
+use wire::enrolment::EnrolmentRefusal;
+
+use crate::driver::ExpiredInvite;
+use crate::driver::enrol::Unanswered;
+use crate::store::StoreError;
+
+/// A clause that can follow the text of the error.
+pub(super) fn find(error: &(dyn Error + 'static)) -> Option<String> {
+    if let Some(error) = error.downcast_ref() {
+        for_command(error)
+    } else if let Some(error) = error.downcast_ref() {
+        for_service(error)
+    } else if let Some(JoinError::Refused(refusal)) = error.downcast_ref() {
+        for_enrolment(refusal)
+    } else if error.is::<ExpiredInvite>() {
+        Some("create a new one with `hopmesh invite`, or set the clock".to_owned())
+    } else if let Some(error) = error.downcast_ref() {
+        for_silence(error)
+    } else {
+        for_store(error.downcast_ref()?)
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the text of the other errors says enough")]
+fn for_command(error: &CommandError) -> Option<String> {
+    let remedy = match error {
+        CommandError::NotAdmin => "run the command on a machine with the role admin in `hopmesh machines`",
+        CommandError::NotRoot => {
+            "run the command on the machine that created the network; if that machine is \
+             lost, restore the key here with `hopmesh recovery use`"
+        }
+        CommandError::RootKeyElsewhere(holder) => &format!(
+            "run the command on {holder}; if that machine is lost, restore the key here with \
+             `hopmesh recovery use`"
+        ),
+        CommandError::Unconfirmed(..) => "try again when `hopmesh machines` shows it as a member",
+        CommandError::Revoked => "run `hopmesh leave`, then join again with a new invite",
+        CommandError::NoSuchNode(..) => "`hopmesh machines` lists all of them",
+        CommandError::UnknownGuest(..) => "`hopmesh guest list` lists them",
+        CommandError::IsGuest(_, host) => &format!(
+            "all its traffic passes {host}, where `hopmesh guest list` shows its last \
+             handshake"
+        ),
+        CommandError::GuestAddress(guest, host, address) => &format!(
+            "on {host}, run `hopmesh guest remove {guest}`, then `hopmesh guest add {guest} \
+             --address {address}`"
+        ),
+        CommandError::GuestElsewhere(_, host) => &format!("run this command on {host}"),
+        CommandError::GuestNameInUse(name) => &format!(
+            "remove them with `hopmesh tag {name} --clear` or `hopmesh unpublish NAME`, and \
+             add them again under the new name"
+        ),
+        CommandError::GuestKeyRemoved => "create a new key on the device, or leave out --public-key",
+        CommandError::NoSuchRoute(..) => "`hopmesh route list` shows the approved routers",
+        CommandError::NoExit(..) => "run `hopmesh exit offer` on it, or choose one from `hopmesh exit list`",
+        CommandError::Uses => "for more, use --reusable",
+        CommandError::SingleUse => "leave out --uses and --reusable",
+        CommandError::NoSuchInvite(..) => "`hopmesh invite list` lists them",
+        CommandError::AmbiguousInvite(..) => "enter more characters from `hopmesh invite list --json`",
+        CommandError::Oneself(..) => "name another, or run the command on another machine",
+        CommandError::LastRoot => {
+            "unless you have a copy, print one with `hopmesh recovery create`; then run \
+             `hopmesh leave --force`"
+        }
+        CommandError::PolicyMissing => {
+            "wait until it is connected to another machine, or replace the policy with \
+             `hopmesh policy set FILE`"
+        }
+        CommandError::NameInPolicy(name) => &format!("`hopmesh rename {name} --node NODE`"),
+        CommandError::FormerNameInPolicy(..) => {
+            "change that with `hopmesh policy edit` or `hopmesh dns forward` first"
+        }
+        CommandError::NotOpen => {
+            "add a machine with `hopmesh invite`, or create another network with `hopmesh up \
+             --network NAME --open`"
+        }
+        CommandError::EphemeralAdmin => "an admin must join with an invite without --ephemeral",
+        CommandError::NoSuchGuest(_, None) => "`hopmesh guest list` lists them",
+        _ => return None,
+    };
+    Some(remedy.to_owned())
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the text of the other errors says enough")]
+fn for_service(error: &PublishError) -> Option<String> {
+    let remedy = match error {
+        PublishError::Revoked => "run `hopmesh leave`, then join again with a new invite",
+        PublishError::Taken { name, holder } => &format!(
+            "choose another, publish it on {holder} again with `--allow-publisher NODE`, or \
+             ask an admin to run `hopmesh delegate NODE {name}`"
+        ),
+        PublishError::NotShared(name) => {
+            &format!("ask an admin to publish {name} with `--allow-publisher any`")
+        }
+        PublishError::NotPublished(..) => "`hopmesh services` lists all services",
+        _ => return None,
+    };
+    Some(remedy.to_owned())
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the text of the other errors says enough")]
+fn for_enrolment(error: &EnrolmentRefusal) -> Option<String> {
+    let remedy = match error {
+        EnrolmentRefusal::Used => "create another with `hopmesh invite`",
+        EnrolmentRefusal::Expired => "create another with `hopmesh invite`",
+        EnrolmentRefusal::NameTaken => {
+            "choose another with --node-name; a name that the access policy uses must be in \
+             the invite"
+        }
+        EnrolmentRefusal::AddressTaken => "create another invite with a different --address",
+        EnrolmentRefusal::Revoked => "remove its old keys with `hopmesh leave`, then join again",
+        EnrolmentRefusal::Unable => "check `hopmesh status` there",
+        _ => return None,
+    };
+    Some(remedy.to_owned())
+}
+
+fn for_silence(error: &Unanswered) -> Option<String> {
+    let remedy = "`hopmesh status` on the inviting machine shows the command that opens its own; a hosting \
+                  provider may have another one";
+    error.suspects_firewall.then(|| remedy.to_owned())
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the text of the other errors says enough")]
+fn for_store(error: &StoreError) -> Option<String> {
+    let remedy = match error {
+        StoreError::AlreadyRunning(_) => "stop it with `hopmesh down` first",
+        StoreError::NotADirectory(_) => "choose another --state-dir",
+        StoreError::WrongOwner { us: 0, .. } => {
+            &format!("run hopmesh as that user, or change the owner with `{CHANGE_OWNER}`")
+        }
+        StoreError::WrongOwner { .. } => &format!(
+            "run hopmesh {WITH_PRIVILEGES}; if this is its service, change the owner with \
+             `{CHANGE_OWNER}`; --userspace starts a node of your own"
+        ),
+        StoreError::Unwritable(_, source) if source.kind() != ErrorKind::ReadOnlyFilesystem => &format!(
+            "run hopmesh {WITH_PRIVILEGES}, start it with --userspace, or choose another \
+             --state-dir"
+        ),
+        StoreError::Corrupt { is_precious: true, .. } => {
+            "restore it from a backup, or run `hopmesh leave --force` and join again with a new \
+             invite"
+        }
+        _ => return None,
+    };
+    Some(remedy.to_owned())
+}
