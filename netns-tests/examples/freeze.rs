@@ -7,11 +7,12 @@ use std::fs;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use netns_tests::{
-    AddOn, DEADLINE, Echo, Guest, Hub, Internet, Machine, Nsm, Share, Up, Visitor, Work, hopmesh, peer,
-    wait_until,
-};
+use hub_netns_tests::Hub;
+use netns_tests::{AddOn, DEADLINE, Echo, Guest, Internet, Machine, Up, hopmesh, peer, wait_until};
+use nsm_netns_tests::Nsm;
 use serde_json::{Value, json};
+use share_netns_tests::{Share, Visitor};
+use work_netns_tests::Work;
 
 const MACHINES: [&str; 9] =
     ["admin", "member", "gateway", "laptop", "revoked", "phone", "friend", "founder", "stranger"];

@@ -1,4 +1,4 @@
-//! Runs the service of a separate program, such as `hopmesh-hub`, next to the node of a machine.
+//! Runs the service of an add-on next to the node of a machine.
 
 use rustix::process::Signal;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::debian::{debian, desktop, workloads};
+use crate::debian::{debian, desktop};
 use crate::{Done, Machine, Process, wait_until};
 
 /// Timeout for a boot, on a machine that is also compiling.
@@ -66,20 +66,20 @@ impl Booted {
         Self::boot(machine, &[&desktop(), &debian()])
     }
 
-    /// Like [`Self::start`], with Python, etcd, Patroni, PostgreSQL, podman and BusyBox.
+    /// Boots from [layers](crate::debian), the top one first.
     #[must_use]
-    pub fn for_workloads(machine: &Machine) -> Self {
-        Self::boot(machine, &[&workloads(), &debian()])
-    }
-
-    fn boot(machine: &Machine, layers: &[&Path]) -> Self {
+    pub fn boot(machine: &Machine, layers: &[&Path]) -> Self {
         let booted = Self::launch(machine, layers, false);
         booted.await_boot();
         booted
     }
 
     /// Starts to boot from layers, the top one first. The machine ends with the calling thread.
-    pub(crate) fn launch(machine: &Machine, layers: &[&Path], has_controllers: bool) -> Self {
+    ///
+    /// # Panics
+    /// If the machine's folder cannot be written.
+    #[must_use]
+    pub fn launch(machine: &Machine, layers: &[&Path], has_controllers: bool) -> Self {
         let tree = machine.folder().join("root");
         let etc = machine.folder().join("root.upper/etc");
         let named = fs::create_dir_all(&etc).and_then(|()| fs::write(etc.join("hostname"), machine.name()));

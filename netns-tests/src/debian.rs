@@ -15,7 +15,6 @@ const OFF: [&str; 2] = ["dnsmasq", "nginx"];
 const FINISH: &str = r#"cd "$0"
 rm -f etc/systemd/system/timers.target.wants/* var/cache/apt/archives/*.deb
 rm -rf var/lib/apt/lists/*"#;
-const WORKLOADS: &str = include_str!("workloads.sh");
 const DESKTOP: &str = include_str!("desktop.sh");
 /// Runs the script `$2` with the argument `$3` on an overlay of the tree `$1`, and saves its changes as the layer `$0`.
 const NEW_LAYER: &str = r#"mkdir -p "$0.new" && mount -t tmpfs new "$0.new" && cd "$0.new" && mkdir upper work root
@@ -35,7 +34,8 @@ chroot "$0" sh -ec "$1""#;
 ///
 /// # Panics
 /// If this machine cannot create it.
-pub(crate) fn debian() -> PathBuf {
+#[must_use]
+pub fn debian() -> PathBuf {
     let tree = once("debian", &recipe(), |tree| {
         let include = format!("--include={PACKAGES}");
         run(Command::new("debootstrap").args(["--variant=minbase", &include, release()]).arg(tree))?;
@@ -53,12 +53,12 @@ pub(crate) fn desktop() -> PathBuf {
     layer("desktop", DESKTOP)
 }
 
-/// Returns a layer for the tree with the programs of `workloads.sh`.
-pub(crate) fn workloads() -> PathBuf {
-    layer("workloads", WORKLOADS)
-}
-
-fn layer(name: &str, script: &str) -> PathBuf {
+/// Returns the layer `name`, with the changes that a script makes inside the tree.
+///
+/// # Panics
+/// If this machine cannot create it.
+#[must_use]
+pub fn layer(name: &str, script: &str) -> PathBuf {
     let tree = debian();
     let layer = once(name, &(recipe() + script), |layer| {
         let mut create = Command::new("unshare");

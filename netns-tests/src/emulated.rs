@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::binary::programs;
 use crate::cache::{once, run};
-use crate::debian::{debian, workloads};
+use crate::debian::debian;
 use crate::{Done, Machine, Process, Up, wait_for};
 
 /// Timeout for a boot or a command.
@@ -110,14 +110,15 @@ impl Emulated {
         Self::with(&ARM, machine, programs)
     }
 
-    /// Like [`Emulated::new`], with Debian and one of our packages on the disk. `exec switch_root /disk /sbin/init` boots it.
+    /// Like [`Emulated::new`], with Debian, a [layer](crate::debian::layer) and one of our packages on the disk.
+    /// `exec switch_root /disk /sbin/init` boots it.
     ///
     /// # Panics
     /// Also if the disk cannot be written.
     #[must_use]
-    pub fn debian(machine: Machine, package: &str) -> Self {
+    pub fn debian(machine: Machine, layer: PathBuf, package: &str) -> Self {
         let computer = Self::with(&PC, machine, &[]);
-        let layers = std::env::join_paths([workloads(), debian()]).expect("the paths have no colon");
+        let layers = std::env::join_paths([layer, debian()]).expect("the paths have no colon");
         let mut install = Command::new("unshare");
         install.args(["--mount", "sh", "-ec", DEBIAN]).arg(layers).arg(crate::package::build(package));
         run(install.current_dir(computer.machine.folder())).expect("cannot write Debian to the disk");

@@ -8,21 +8,23 @@
 //! If the lab itself fails, it panics with a sentence for the reader of the test's output. When a test panics, each
 //! machine prints the logs of its daemons.
 //!
-//! Must never: change the host's own network namespace, or signal a process that it did not start.
+//! Must never: change the host's own network namespace, signal a process that it did not start, or know an
+//! add-on by name. The harness of an add-on is in its folder `netns-tests`.
 
 mod add_on;
+pub mod bench;
 mod binary;
 mod booted;
 mod cache;
 mod capture;
-mod debian;
+pub mod debian;
+mod echo;
 mod emulated;
 mod fault;
 mod firewall;
 mod flood;
 mod frame;
 mod guest;
-mod hub;
 mod igd;
 mod internet;
 mod lab;
@@ -32,7 +34,6 @@ mod meter;
 mod nat_kind;
 mod node;
 mod npm;
-mod nsm;
 mod observe;
 mod office;
 mod own_clock;
@@ -50,11 +51,9 @@ mod refusal;
 mod resolver;
 mod router;
 mod segment;
-mod share;
 mod traffic;
 mod userspace;
 mod wire;
-mod work;
 
 use std::time::{Duration, Instant};
 
@@ -62,12 +61,12 @@ pub use add_on::AddOn;
 pub use binary::{hopmesh, oldest_hopmesh, portable_hopmesh};
 pub use booted::Booted;
 pub use capture::{Capture, captured_udp};
+pub use echo::Echo;
 pub use emulated::{EMULATED_DEADLINE, Emulated, Running};
 pub use fault::{as_nobody, with_mount, without_nftables};
 pub use firewall::Firewall;
 pub use flood::Flood;
 pub use guest::Guest;
-pub use hub::Hub;
 pub use igd::Asked;
 pub use internet::{Internet, Public};
 pub use lab::{Lab, Underlay};
@@ -79,7 +78,6 @@ pub use meter::{
 pub use nat_kind::NatKind;
 pub use node::{DEADLINE, Up, drops, peer};
 pub use npm::npm;
-pub use nsm::Nsm;
 pub use observe::{Dependence, Observed, Outside, Ports, gets_in, heard_until, hears, mapping};
 pub use office::Office;
 pub use own_clock::OwnClock;
@@ -94,10 +92,8 @@ pub use python::Python;
 pub use refusal::refused;
 pub use resolver::RESOLVER;
 pub use router::{Ipv6, Plan, Router};
-pub use share::{Echo, Share, Visitor};
 pub use traffic::{hashed_transfer, iperf_server, iperf_tcp, iperf_udp, receives};
 pub use wire::{Bottleneck, Fault, LinkConditions, Wire, WireCounters};
-pub use work::Work;
 
 /// Polling interval for conditions outside this process.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

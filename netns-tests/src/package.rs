@@ -7,9 +7,6 @@ use std::process::Command;
 use crate::cache::{once, run};
 use crate::{Booted, DEADLINE, Machine, Process, hopmesh, wait_until};
 
-/// The names of all packages.
-pub const ALL: [&str; 5] = ["hopmesh", "hopmesh-hub", "hopmesh-nsm", "hopmesh-share", "hopmesh-work"];
-
 /// Everything that the package or a node could leave on a host. Each line of shell prints one kind.
 pub const HOST: [&str; 10] = [
     "ip -brief address",
@@ -23,6 +20,18 @@ pub const HOST: [&str; 10] = [
     "ls /etc/systemd/system /etc/systemd/system/*.wants; systemctl list-units --all --plain --no-legend 'hopmesh*'",
     "ss --no-header --tcp --udp --listening --numeric | sort",
 ];
+
+/// The names of all packages: that of the node, and then one for each add-on.
+pub fn all() -> Vec<String> {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../addons");
+    let entries = fs::read_dir(folder).expect("the repository is readable").flatten();
+    let add_ons = entries.filter(|entry| entry.path().join("packaging").is_dir());
+
+    let mut names = vec!["hopmesh".to_owned()];
+    names.extend(add_ons.map(|entry| format!("hopmesh-{}", entry.file_name().display())));
+    names.sort();
+    names
+}
 
 /// The state of the host, with one text for each entry of [`HOST`].
 pub fn snapshot(machine: &Booted) -> Vec<String> {
@@ -44,6 +53,12 @@ pub fn build(package: &str) -> PathBuf {
     let folder = folder.unwrap_or_else(|why| panic!("{why}"));
     let file = fs::read_dir(folder).ok().and_then(|mut files| files.next()?.ok());
     file.expect("`xtask deb` has created the package").path()
+}
+
+/// Builds a package, and extracts its files into a folder.
+pub fn extract(package: &str, folder: &Path) {
+    let file = build(package);
+    run(Command::new("dpkg-deb").arg("--extract").arg(file).arg(folder)).expect("the package is valid");
 }
 
 /// Installs a package, including downgrades.

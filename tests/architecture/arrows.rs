@@ -147,8 +147,22 @@ pub(crate) const CRATES: &[Crate] = &[
     above(
         "hopmesh-netns-tests",
         "netns-tests",
-        &["hopmesh", "hopmesh-api", "hopmesh-hostile", "hopmesh-platform", "hopmesh-wire"],
+        &[
+            "hopmesh",
+            "hopmesh-api",
+            "hopmesh-hostile",
+            "hopmesh-platform",
+            "hopmesh-wire",
+            "hopmesh-hub-netns-tests",
+            "hopmesh-nsm-netns-tests",
+            "hopmesh-share-netns-tests",
+            "hopmesh-work-netns-tests",
+        ],
     ),
+    above("hopmesh-hub-netns-tests", "addons/hub/netns-tests", &["hopmesh-netns-tests"]),
+    above("hopmesh-nsm-netns-tests", "addons/nsm/netns-tests", &["hopmesh-netns-tests"]),
+    above("hopmesh-share-netns-tests", "addons/share/netns-tests", &["hopmesh-netns-tests"]),
+    above("hopmesh-work-netns-tests", "addons/work/netns-tests", &["hopmesh-netns-tests"]),
     above("hopmesh-nsm-protocol", "addons/nsm/protocol", &["hopmesh-api", "hopmesh-sdk"]),
     above("hopmesh-nsm-helper", "addons/nsm/helper", &["hopmesh-api", "hopmesh-sdk"]),
     above(

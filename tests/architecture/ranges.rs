@@ -3,9 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::PathBuf;
 
 use routing::range::{choose_ipv4_range, choose_large_ipv4_range};
 
+use crate::arrows::CRATES;
 use crate::{assert_none, files_below, root};
 
 /// Enough seeds to choose every range at least once.
@@ -18,7 +20,7 @@ fn no_test_uses_an_address_that_a_network_can_choose() {
     let chosen = chosen_octets();
     let mut checked = 0;
     let mut wrong = Vec::new();
-    for file in files_below(&root().join("netns-tests")) {
+    for file in files_of_namespace_tests() {
         let Ok(content) = fs::read_to_string(&file) else { continue };
         for octet in second_octets(&content) {
             checked += 1;
@@ -40,6 +42,12 @@ fn addresses_are_found_in_each_spelling() {
     assert_eq!(second_octets(text), [99, 250, 77, 3]);
     assert_eq!(second_octets("11.10.4.0/24, 210.4.0.1, [10, 4], 10.75 ms"), [0; 0]);
     assert!(chosen_octets().contains(&99));
+}
+
+/// The files in the folders `netns-tests` of the VPN and of the add-ons.
+fn files_of_namespace_tests() -> Vec<PathBuf> {
+    let folders = CRATES.iter().map(|known| known.folder).filter(|folder| folder.ends_with("netns-tests"));
+    folders.flat_map(|folder| files_below(&root().join(folder))).collect()
 }
 
 /// The second octets of all ranges that a private or an open network chooses on a machine without routes.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 ///
 /// # Errors
 /// Returns an error message if the page cannot be read or written, or has no such marks.
-pub(crate) fn write(name: &str, text: &str) -> Result<(), String> {
+pub fn write(name: &str, text: &str) -> Result<(), String> {
     let path = beside_page("performance.md");
     let failed = |error| format!("cannot use {}: {error}", path.display());
     let page = fs::read_to_string(&path).map_err(failed)?;
@@ -21,7 +21,7 @@ pub(crate) fn write(name: &str, text: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// Returns an error message if that fails.
-pub(crate) fn write_file(name: &str, content: &str) -> Result<(), String> {
+pub fn write_file(name: &str, content: &str) -> Result<(), String> {
     fs::write(beside_page(name), content).map_err(|error| format!("cannot write {name}: {error}"))
 }
 
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn the_page_has_the_marks() {
-        let page = include_str!("../../../../docs/internals/performance.md");
+        let page = include_str!("../../../docs/internals/performance.md");
         for name in [
             "bench", "flood", "guest", "hop", "idle", "links", "many", "policy", "start", "topics", "wires",
             "work",

@@ -19,7 +19,7 @@ const LEASE: Duration = Duration::from_secs(10);
 
 #[test]
 fn the_python_client_in_the_documentation_works_unchanged() {
-    let python = Python::Api.interpreter().expect("the packages can be installed").display().to_string();
+    let python = Python::API.interpreter().expect("the packages can be installed").display().to_string();
     let code = PAGE.split_once("```python\n").and_then(|(_, rest)| rest.split_once("```"));
     let (code, _) = code.expect("the page has a client");
     let lab = Lab::new();

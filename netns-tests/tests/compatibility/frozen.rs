@@ -6,11 +6,12 @@ use std::fs;
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use netns_tests::{
-    DEADLINE, Echo, Guest, Hub, Internet, Lab, Machine, Nsm, OwnClock, Share, Visitor, hopmesh, peer, ping,
-    wait_until,
-};
+use hub_netns_tests::Hub;
+use netns_tests::{DEADLINE, Echo, Guest, Internet, Lab, Machine, OwnClock, hopmesh, peer, ping, wait_until};
+use nsm_netns_tests::Nsm;
 use serde_json::{Value, json};
+use share_netns_tests::https;
+use share_netns_tests::{Share, Visitor};
 
 use crate::{add_on, await_denied, await_name, await_open, await_output, open, words};
 
@@ -199,8 +200,7 @@ fn check_share(frozen: &Frozen, member: &Machine) {
     }
     Visitor::adopt(friend, open(friend, frozen.text("share_link"))).must_echo();
 
-    let _server =
-        member.start(&["/usr/bin/python3", "-c", include_str!("../share/https/service.py"), "8080"]);
+    let _server = member.start(&["/usr/bin/python3", "-c", https::SERVICE, "8080"]);
     let (gateway, url) = (member.underlay4().unwrap(), frozen.text("share_url"));
     let curl = format!("curl -sL --insecure --noproxy * --connect-to ::{gateway}: -b /dev/null -d x {url}");
     wait_until("the link for browsers works", DEADLINE, || {

@@ -4,12 +4,14 @@ mod apt;
 
 use std::net::IpAddr;
 
+use hub_netns_tests::Hub;
 use netns_tests::{
-    DEADLINE, Echo, Hub, Internet, Lab, Machine, NatKind, Nsm, Share, Up, Visitor, hopmesh, oldest_hopmesh,
-    peer, ping, wait_until,
+    DEADLINE, Echo, Internet, Lab, Machine, NatKind, Up, hopmesh, oldest_hopmesh, peer, ping, wait_until,
 };
+use nsm_netns_tests::Nsm;
+use share_netns_tests::https::{Browser, DOMAIN, Member, address};
+use share_netns_tests::{Share, Visitor};
 
-use crate::fixture::{Browser, DOMAIN, Member, address};
 use crate::{add_on, await_denied, await_name, await_open, await_output, open, words};
 
 /// Every node serves both ports, and a policy allows one of them.

@@ -3,9 +3,6 @@
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
-#[path = "../share/https/fixture.rs"]
-#[expect(dead_code, reason = "the tests of `share` use the rest")]
-mod fixture;
 mod frozen;
 mod long;
 

@@ -6,11 +6,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use hub_netns_tests::Hub;
 use netns_tests::{
-    AddOn, DEADLINE, Echo, Guest, Hub, Internet, Lab, LinkConditions, Machine, NatKind, Nsm, Plan, Process,
-    Share, hopmesh, npm, wait_until,
+    AddOn, DEADLINE, Echo, Guest, Internet, Lab, LinkConditions, Machine, NatKind, Plan, Process, hopmesh,
+    npm, wait_until,
 };
+use nsm_netns_tests::Nsm;
 use serde_json::{Map, Value, json};
+use share_netns_tests::Share;
 
 /// Maximum duration of a script. Each of its steps has a deadline of its own.
 const SCRIPT_DEADLINE: Duration = Duration::from_secs(800);
@@ -130,7 +133,7 @@ fn start_script(name: &str, machines: &[&Machine]) -> Process {
         (it.name().to_owned(), json!({ "namespace": it.namespace(), "stateDir": it.state_dir() }))
     };
     let lab = json!({
-        "npm": npm("console").expect("the packages must install"),
+        "npm": npm("console", include_str!("console.package.json")).expect("the packages must install"),
         "hopmesh": hopmesh(),
         "folder": machines[0].folder(),
         "machines": Map::from_iter(machines.iter().map(describe)),

@@ -5,8 +5,9 @@
 
 use std::net::IpAddr;
 
-use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Share, wait_until};
+use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, wait_until};
 use serde_json::Value;
+use share_netns_tests::Share;
 
 /// `serve ADDRESS` answers on some ports; `ADDRESS TRAFFIC` prints the result of an attempt.
 const PROBE: &str = include_str!("../policy/probe.py");

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use netns_tests::package::{ALL, add_repository, install, only_the_user_is_left, snapshot};
+use netns_tests::package::{self, add_repository, install, only_the_user_is_left, snapshot};
 use netns_tests::{Booted, DEADLINE, Lab, Machine, Process, wait_until};
 
 /// The folder of the release.
@@ -47,9 +47,14 @@ fn the_signed_checksums_cover_all_files() {
     shell(&machine, "gpgv --keyring ./hopmesh.gpg SHA256SUMS.asc SHA256SUMS");
     let checked = shell(&machine, "sha256sum --check SHA256SUMS").replace(": OK", "");
     assert_eq!(checked, shell(&machine, "LC_ALL=C ls --ignore='SHA256SUMS*'"));
-    for (kind, count) in
-        [(".deb", 3 * ALL.len()), (".rpm", 3), ("-linux-", 3), ("-macos-", 2), (".zip", 1), (".whl", 1)]
-    {
+    for (kind, count) in [
+        (".deb", 3 * package::all().len()),
+        (".rpm", 3),
+        ("-linux-", 3),
+        ("-macos-", 2),
+        (".zip", 1),
+        (".whl", 1),
+    ] {
         assert_eq!(checked.matches(kind).count(), count, "{kind} in {checked}");
     }
 }
@@ -154,8 +159,8 @@ fn apt_installs_the_node_and_all_add_ons_from_the_repository() {
     let machine = lab.machine("debian");
     let booted = Booted::start(&machine);
     let _repository = add_repository(&booted, &machine, Path::new(DIST));
-    booted.shell(&format!("apt-get install --yes {} && hopmesh up", ALL.join(" ")));
-    for package in ALL {
+    booted.shell(&format!("apt-get install --yes {} && hopmesh up", package::all().join(" ")));
+    for package in package::all() {
         booted.shell(&format!("systemctl start {package}@home"));
     }
     booted.shell("hopmesh topic publish garden/t 21.5 --retain --qos 1");

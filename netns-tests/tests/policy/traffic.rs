@@ -341,7 +341,7 @@ fn a_program_follows_the_grants_of_a_machine() {
     let lab = Lab::new();
     let [a, b] = ["a", "b"].map(|name| lab.machine(name));
     a.up();
-    let [python, socket] = [Python::Api.interpreter().unwrap(), a.state_dir().join("control.sock")]
+    let [python, socket] = [Python::API.interpreter().unwrap(), a.state_dir().join("control.sock")]
         .map(|it| it.display().to_string());
     let protos = concat!(env!("CARGO_MANIFEST_DIR"), "/../api/proto");
     let watch = |machine| a.start(&[&python, "-c", include_str!("grants.py"), protos, &socket, machine]);

@@ -1,8 +1,7 @@
 //! Runs `hopmesh-hub` next to the node of a machine.
 
+use netns_tests::{AddOn, DEADLINE, Machine, Process, wait_until};
 use serde_json::Value;
-
-use crate::{AddOn, DEADLINE, Machine, Process, wait_until};
 
 /// Unpacks mosquitto from the folder `$1` into a new folder in `$0`, and runs it with the settings `$2`.
 const MOSQUITTO: &str = r#"cd "$(mktemp -d -p "$0")"
@@ -46,7 +45,7 @@ impl<'m> Hub<'m> {
     /// If it does not start.
     #[must_use]
     pub fn mosquitto(machine: &Machine, settings: &str) -> Process {
-        let packages = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian");
+        let packages = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../target/debian");
         let process =
             machine.start(&["sh", "-ec", MOSQUITTO, &machine.folder().to_string_lossy(), packages, settings]);
         let running = process.wait_stderr(DEADLINE, |log| log.find(" running"));

@@ -24,7 +24,7 @@ from grpclib.const import Cardinality
 from grpclib.exceptions import GRPCError, StreamTerminatedError
 
 HERE = pathlib.Path(__file__).resolve().parent
-sys.path.append(str(HERE.parents[2] / "addons/nsm/protocol/proto"))
+sys.path.append(str(HERE.parents[1] / "protocol/proto"))
 for file in ["networkservice", "registry", "workload", "health"]:
     __import__(f"{file}_pb2")
 POOL = descriptor_pool.Default()

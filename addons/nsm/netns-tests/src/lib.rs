@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::{AddOn, Machine};
+use netns_tests::{AddOn, Machine};
 
 /// The running programs. Dropping it kills them.
 pub struct Nsm<'m> {

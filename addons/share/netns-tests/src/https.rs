@@ -5,7 +5,10 @@ use std::net::Ipv4Addr;
 
 use netns_tests::{AddOn, DEADLINE, Done, Machine, Process, wait_until};
 
-pub(crate) const DOMAIN: &str = "share.example.org";
+/// The domain of the gateway.
+pub const DOMAIN: &str = "share.example.org";
+/// A web application in Python. Its argument is the port.
+pub const SERVICE: &str = include_str!("service.py");
 /// Runs `hopmesh --state-dir DIR …` with the folder `etc` next to `DIR` as `/etc`.
 const OWN_ETC: &[&str] = &[
     "unshare",
@@ -16,19 +19,22 @@ const OWN_ETC: &[&str] = &[
 ];
 
 /// A machine that runs a node and an agent.
-pub(crate) struct Member<'m> {
-    pub(crate) machine: &'m Machine,
-    pub(crate) agent: AddOn<'m>,
+pub struct Member<'m> {
+    /// The machine.
+    pub machine: &'m Machine,
+    /// `hopmesh-share`.
+    pub agent: AddOn<'m>,
 }
 
 impl<'m> Member<'m> {
-    pub(crate) fn start(machine: &'m Machine) -> Self {
+    /// Starts an agent without a DHT, which uses the resolver of [`Member::dns`].
+    pub fn start(machine: &'m Machine) -> Self {
         let _ = shell(machine, "mkdir etc; echo nameserver 127.0.0.1 >etc/resolv.conf").done(DEADLINE).ok();
         Self { machine, agent: AddOn::start(machine, OWN_ETC, &["share", "run", "--no-dht"]) }
     }
 
     /// Starts this machine's DNS server, which has one address for [`DOMAIN`] and all names below it.
-    pub(crate) fn dns(&self, address: Ipv4Addr) -> Process {
+    pub fn dns(&self, address: Ipv4Addr) -> Process {
         let options =
             "--no-daemon --conf-file=/dev/null --no-resolv --bind-interfaces --listen-address=127.0.0.1";
         let server = shell(
@@ -39,22 +45,22 @@ impl<'m> Member<'m> {
         server
     }
 
-    /// Starts `service.py`.
-    pub(crate) fn serve(&self, port: &str) -> Process {
-        let service = self.machine.start(&["/usr/bin/python3", "-c", include_str!("service.py"), port]);
+    /// Starts [`SERVICE`].
+    pub fn serve(&self, port: &str) -> Process {
+        let service = self.machine.start(&["/usr/bin/python3", "-c", SERVICE, port]);
         await_output(&service, "listening");
         service
     }
 
     /// Runs `hopmesh share` with these words.
-    pub(crate) fn share(&self, words: &str) -> Done {
+    pub fn share(&self, words: &str) -> Done {
         self.machine
             .launch(OWN_ETC, &["share"].into_iter().chain(words.split(' ')).collect::<Vec<_>>(), None)
             .done(3 * DEADLINE)
     }
 
     /// Repeats [`Member::share`] until the gateway's records have arrived, and returns the link for browsers.
-    pub(crate) fn url(&self, words: &str) -> String {
+    pub fn url(&self, words: &str) -> String {
         wait_until(words, DEADLINE, || {
             let done = self.share(words);
             eprint!("{}", done.stderr);
@@ -63,7 +69,7 @@ impl<'m> Member<'m> {
     }
 
     /// Repeats [`Member::share`] until it fails with this text, and returns the whole error.
-    pub(crate) fn explains(&self, words: &str, text: &str) -> String {
+    pub fn explains(&self, words: &str, text: &str) -> String {
         wait_until(text, DEADLINE, || {
             let done = self.share(words);
             eprint!("{}", done.stderr);
@@ -73,7 +79,7 @@ impl<'m> Member<'m> {
     }
 
     /// Writes a self-signed certificate for `name` to `etc/trusted.pem`, with the clock `days` in the past.
-    pub(crate) fn sign(&self, name: &str, days: u32) {
+    pub fn sign(&self, name: &str, days: u32) {
         // faketime fails if a killed one with the same process ID has left its semaphore in /dev/shm.
         let own_shm = r#"unshare --mount sh -ec 'mount -t tmpfs shm /dev/shm; exec "$0" "$@"'"#;
         let script = format!(
@@ -85,7 +91,7 @@ impl<'m> Member<'m> {
     }
 
     /// Makes the current certificate of a gateway the only one that this machine trusts.
-    pub(crate) fn trust(&self, gateway: &Machine) {
+    pub fn trust(&self, gateway: &Machine) {
         let certificates = self.machine.folder().join("etc/ssl/certs");
         fs::create_dir_all(&certificates)
             .and_then(|()| {
@@ -95,21 +101,25 @@ impl<'m> Member<'m> {
     }
 
     /// Like [`Member::sign`], and installs it for [`DOMAIN`].
-    pub(crate) fn install(&self, name: &str, days: u32) -> Done {
+    pub fn install(&self, name: &str, days: u32) -> Done {
         self.sign(name, days);
         self.share(&format!("certificate {DOMAIN} --chain /etc/trusted.pem --key /etc/key.pem"))
     }
 }
 
 /// curl with a cookie jar. It trusts the gateway's `etc/trusted.pem`.
-pub(crate) struct Browser<'m> {
-    pub(crate) machine: &'m Machine,
-    pub(crate) gateway: &'m Machine,
-    pub(crate) jar: &'static str,
+pub struct Browser<'m> {
+    /// The machine that runs it.
+    pub machine: &'m Machine,
+    /// The machine that receives all its requests.
+    pub gateway: &'m Machine,
+    /// The name of its cookie file.
+    pub jar: &'static str,
 }
 
 impl Browser<'_> {
-    pub(crate) fn start(&self, arguments: &str) -> Process {
+    /// Starts curl with these arguments.
+    pub fn start(&self, arguments: &str) -> Process {
         let jar = self.jar;
         let folder = self.gateway.folder().display();
         let address = address(self.gateway);
@@ -119,7 +129,7 @@ impl Browser<'_> {
 
     /// Returns the page, which must contain `text`.
     #[track_caller]
-    pub(crate) fn sees(&self, arguments: &str, text: &str) -> String {
+    pub fn sees(&self, arguments: &str, text: &str) -> String {
         let page = self.start(arguments).done(DEADLINE).ok();
         assert!(page.contains(text), "expected {text:?} in {page}");
         page
@@ -127,12 +137,12 @@ impl Browser<'_> {
 
     /// Presses the button on the page of a link.
     #[track_caller]
-    pub(crate) fn clicks(&self, url: &str, text: &str) -> String {
+    pub fn clicks(&self, url: &str, text: &str) -> String {
         self.sees(&format!("-d '' {url}"), text)
     }
 
     /// The gateway's cookie as a header.
-    pub(crate) fn cookie(&self) -> String {
+    pub fn cookie(&self) -> String {
         let jar = fs::read_to_string(self.machine.folder().join(self.jar))
             .expect("curl must have written the cookie jar");
         let (_, value) = jar
@@ -143,7 +153,7 @@ impl Browser<'_> {
     }
 
     /// Opens a WebSocket, and checks both directions.
-    pub(crate) fn websocket(&self) -> Process {
+    pub fn websocket(&self) -> Process {
         let cookie = self.cookie();
         let address = address(self.gateway);
         let head = format!(
@@ -157,17 +167,19 @@ impl Browser<'_> {
     }
 }
 
-pub(crate) fn address(machine: &Machine) -> Ipv4Addr {
+/// The IPv4 address of a machine in the underlay.
+pub fn address(machine: &Machine) -> Ipv4Addr {
     machine.underlay4().expect("the machine must have an IPv4 address")
 }
 
 /// Starts a script in the folder of a machine.
-pub(crate) fn shell(machine: &Machine, script: &str) -> Process {
+pub fn shell(machine: &Machine, script: &str) -> Process {
     machine.start(&["env", "-C", &machine.folder().to_string_lossy(), "sh", "-ec", script])
 }
 
+/// Waits until the output of a process contains a text.
 #[track_caller]
-pub(crate) fn await_output(process: &Process, text: &str) {
+pub fn await_output(process: &Process, text: &str) {
     let found = process.wait_stdout(DEADLINE, |output| output.find(text));
     assert!(found.is_some(), "expected {text:?} in {}{}", process.stdout(), process.stderr());
 }

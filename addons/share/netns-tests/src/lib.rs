@@ -1,11 +1,11 @@
-//! Runs `hopmesh-share` next to the node of a machine, a service to share, and visitors.
+//! Runs `hopmesh-share` next to the node of a machine, and its visitors.
 
-use std::io::{Read, Write};
+pub mod https;
+
 use std::net::{SocketAddr, TcpStream};
 
+use netns_tests::{AddOn, DEADLINE, Echo, Machine, Process, as_nobody, hopmesh};
 use serde_json::Value;
-
-use crate::{AddOn, DEADLINE, Machine, Process, as_nobody, hopmesh};
 
 /// A running agent. Dropping it kills it.
 pub struct Share<'m> {
@@ -110,59 +110,5 @@ impl<'m> Visitor<'m> {
         let stream = self.machine.enter(|| TcpStream::connect(address)).expect("the visitor listens");
         Echo::check(&stream, b"hello");
         stream
-    }
-}
-
-/// A service that returns all data, on TCP and UDP. Dropping it kills it.
-pub struct Echo {
-    /// Prints the address of each TCP client.
-    pub process: Process,
-}
-
-const ECHO: &str = "
-import socket, sys, threading
-address = ('', int(sys.argv[1]))
-tcp, udp = socket.create_server(address), socket.socket(type=socket.SOCK_DGRAM)
-udp.bind(address)
-def datagrams():
-    while True: udp.sendto(*udp.recvfrom(65536))
-def stream(client, address):
-    print(address[0], flush=True)
-    with client:
-        while data := client.recv(65536): client.sendall(data)
-threading.Thread(target=datagrams).start()
-print('listening', flush=True)
-while True: threading.Thread(target=stream, args=tcp.accept()).start()
-";
-
-impl Echo {
-    /// Listens on a port of all IPv4 addresses.
-    ///
-    /// # Panics
-    /// If the port is in use.
-    #[must_use]
-    pub fn start(machine: &Machine, port: u16) -> Self {
-        let process = machine.start(&["/usr/bin/python3", "-c", ECHO, &port.to_string()]);
-        assert!(
-            process.wait_stdout(DEADLINE, |text| text.find("listening")).is_some(),
-            "{}",
-            process.stderr()
-        );
-        Self { process }
-    }
-
-    /// Sends data on a connection to the service.
-    ///
-    /// # Panics
-    /// If the same data does not return.
-    pub fn check(mut stream: &TcpStream, data: &[u8]) {
-        stream.set_read_timeout(Some(2 * DEADLINE)).expect("the timeout is not zero");
-        stream.set_write_timeout(Some(2 * DEADLINE)).expect("the timeout is not zero");
-        let mut returned = vec![0; data.len()];
-        std::thread::scope(|scope| {
-            scope.spawn(move || stream.write_all(data).expect("the service reads"));
-            stream.read_exact(&mut returned).expect("the service answers");
-        });
-        assert!(returned == data, "the data must return unchanged");
     }
 }

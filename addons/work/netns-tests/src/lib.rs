@@ -1,14 +1,11 @@
 //! Booted machines with a node and the agent of `hopmesh-work`.
 
-use std::path::Path;
-use std::process::Command;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use netns_tests::debian::{self, debian};
+use netns_tests::{Booted, Machine, package, wait_until};
 use serde_json::Value;
-
-use crate::cache::run;
-use crate::debian::{debian, workloads};
-use crate::{Booted, Machine, package, wait_until};
 
 /// Time until an agent answers, on a busy machine.
 const READY: Duration = Duration::from_secs(90);
@@ -29,7 +26,7 @@ Environment=CONTAINERS_CONF=/run/nested.conf
 END
 systemctl daemon-reexec"#;
 
-/// Sets up such machines, in a [`crate::Lab`] or behind the routers of an [`crate::Internet`].
+/// Sets up such machines, in a [`netns_tests::Lab`] or behind the routers of an [`netns_tests::Internet`].
 ///
 /// All functions panic on failure. The [`Machine`]s must outlive the result.
 pub struct Work;
@@ -68,9 +65,7 @@ impl Work {
         let layer = folder.with_extension("layer");
         std::fs::create_dir_all(&layer).expect("the lab's folder is ours");
         for name in packages {
-            let file = package::build(name);
-            run(Command::new("dpkg-deb").arg("--extract").arg(file).arg(&layer))
-                .expect("the package is valid");
+            package::extract(name, &layer);
         }
         let booted =
             machines.map(|machine| Booted::launch(machine, &[&layer, &workloads, &debian], has_controllers));
@@ -132,4 +127,10 @@ impl Work {
     pub fn each(machines: &[Booted], work: impl Fn(&Booted) + Sync) {
         std::thread::scope(|scope| machines.iter().for_each(|machine| drop(scope.spawn(|| work(machine)))));
     }
+}
+
+/// Returns a layer for the Debian tree with Python, etcd, Patroni, PostgreSQL, podman and BusyBox.
+#[must_use]
+pub fn workloads() -> PathBuf {
+    debian::layer("workloads", include_str!("workloads.sh"))
 }

@@ -13,8 +13,8 @@ Usage: bench [--rounds N] [--peers A,B,…] [--reference PEER] [--seconds N] [--
        bench guest [--rounds N] [--seconds N] [--write]
        bench idle [--nodes N] [--minutes N] [--write]
        bench policy [--rounds N] [--write]
-       bench start|work [--rounds N] [--write]
-       bench links|many|topics|userspace|wires [--rounds N] [--seconds N] [--write]
+       bench start [--rounds N] [--write]
+       bench links|many|userspace [--rounds N] [--seconds N] [--write]
 
   --rounds N        measurements per peer (3)
   --peers A,B,…     any of veth, hopmesh, wireguard-go, nebula, fastd, vpncloud, boringtun, gotatun (all that are installed)

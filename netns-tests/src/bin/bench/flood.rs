@@ -10,13 +10,13 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use netns_tests::bench::{host, page};
 use netns_tests::{Lab, Machine, Up, median, quantile};
 
 use crate::arguments::Arguments;
 use crate::iperf::{Iperf, Stream};
 use crate::meter::Meter;
 use crate::peers::hopmesh::node;
-use crate::{host, page};
 
 /// Datagrams per second. The other results are compared with the first.
 const FLOODS: [u32; 3] = [0, 20_000, 50_000];

@@ -9,14 +9,15 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use netns_tests::bench::page;
 use netns_tests::{Guest, Lab, Machine, Process, captured_udp, cpu_seconds};
 
 use crate::arguments::Arguments;
 use crate::iperf::{Iperf, Stream};
 use crate::meter::Meter;
 use crate::needs::is_on_path;
+use crate::pair;
 use crate::peers::{CLEAN, hopmesh::node};
-use crate::{page, pair};
 
 /// Maximum time until the first packet passes through a tunnel.
 const PATIENCE: Duration = Duration::from_secs(40);

@@ -13,14 +13,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use netns_tests::bench::page;
 use netns_tests::{Internet, Machine, Process, await_path, cpu_seconds};
 
 use crate::arguments::Arguments;
 use crate::iperf::{Iperf, Stream};
 use crate::meter::Meter;
+use crate::pair;
 use crate::peers::CLEAN;
 use crate::peers::hopmesh::node;
-use crate::{page, pair};
 
 /// Maximum time until the nodes are connected through the machine in the middle.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
+use netns_tests::bench::{host, page};
 use netns_tests::{Lab, Machine};
 
 use crate::arguments::Arguments;
-use crate::{host, page};
 
 const MINUTE: Duration = Duration::from_secs(60);
 

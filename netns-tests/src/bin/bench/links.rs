@@ -6,12 +6,12 @@ use std::net::IpAddr;
 use std::thread::sleep;
 use std::time::Duration;
 
+use netns_tests::bench::{attempt, host, page};
 use netns_tests::{DEADLINE, Lab, LinkConditions, Machine, Wire, median, quantile, stop_ping};
 
 use crate::arguments::Arguments;
 use crate::iperf::{Iperf, Stream};
 use crate::peers::{self, Peer, hopmesh};
-use crate::{attempt, host, page};
 
 /// The tunnels, each with its title. The first is the bare link.
 const TUNNELS: [(&str, &str); 3] =

@@ -5,11 +5,11 @@
 //! each round starts with a different peer, so that other load on the machine affects all of them.
 
 mod arguments;
+mod caption;
 mod figure;
 mod flood;
 mod guest;
 mod hop;
-mod host;
 mod idle;
 mod iperf;
 mod json;
@@ -18,45 +18,28 @@ mod many;
 mod measures;
 mod meter;
 mod needs;
-mod page;
 mod pair;
 mod peers;
 mod policy;
 mod round;
 mod start;
 mod table;
-mod topics;
 mod userspace;
-mod wires;
-mod work;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 
 use arguments::{Arguments, HELP};
 use figure::Samples;
 use json::Lines;
+use netns_tests::bench::page;
 use peers::Peer;
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let (what, words) = match words.split_first() {
         Some((first, rest))
-            if [
-                "flood",
-                "guest",
-                "hop",
-                "idle",
-                "links",
-                "many",
-                "policy",
-                "start",
-                "topics",
-                "userspace",
-                "wires",
-                "work",
-            ]
-            .contains(&first.as_str()) =>
+            if ["flood", "guest", "hop", "idle", "links", "many", "policy", "start", "userspace"]
+                .contains(&first.as_str()) =>
         {
             (first.clone(), rest.to_vec())
         }
@@ -80,10 +63,7 @@ fn main() -> ExitCode {
         "many" => many::measure(&arguments),
         "policy" => policy::measure(&arguments),
         "start" => start::measure(arguments.rounds, arguments.writes),
-        "topics" => topics::measure(&arguments),
         "userspace" => userspace::measure(&arguments),
-        "wires" => wires::measure(&arguments),
-        "work" => work::measure(&arguments),
         _ => compare(&arguments),
     };
     match done {
@@ -115,7 +95,7 @@ fn compare(arguments: &Arguments) -> Result<(), String> {
         }
     }
     let columns: Vec<(&Peer, &Samples)> = peers.iter().copied().zip(&samples).collect();
-    let text = format!("{}\n{}", table::table(&columns, reference), host::describe(arguments, &columns));
+    let text = format!("{}\n{}", table::table(&columns, reference), caption::describe(arguments, &columns));
     println!("{text}");
     if arguments.writes { page::write("bench", &text) } else { Ok(()) }
 }
@@ -138,9 +118,4 @@ fn reference(arguments: &Arguments, peers: &[&'static Peer]) -> &'static Peer {
     let other = || peers.iter().find(|peer| peer.name != "veth");
     let found = arguments.reference.or_else(|| usual().or_else(other).copied());
     found.unwrap_or(peers[0])
-}
-
-/// Runs `work`. Returns `None` if it panics, which prints the reason to standard error.
-fn attempt<T>(work: impl FnOnce() -> T) -> Option<T> {
-    catch_unwind(AssertUnwindSafe(work)).ok()
 }

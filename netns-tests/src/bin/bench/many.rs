@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use netns_tests::bench::{host, page};
 use netns_tests::{Lab, Machine, Process, cpu_seconds};
 
 use crate::arguments::Arguments;
 use crate::iperf::{Iperf, Stream};
 use crate::pair::{in_turn, middle, ratio};
 use crate::peers::hopmesh::node;
-use crate::{host, page};
 
 /// Number of peers with light traffic.
 const LIGHT_PEERS: usize = 100;

@@ -1,9 +1,9 @@
 //! Measures two alternatives in turn within each round, so that other load on the machine affects both.
 
+use netns_tests::bench::host;
 use netns_tests::median;
 
 use crate::arguments::Arguments;
-use crate::host;
 
 /// The results of `measure` for each alternative, by round. Each round starts with the other alternative.
 pub(crate) fn in_turn<T>(

@@ -117,7 +117,7 @@ impl Drop for Tunnel {
         for mut process in self.running.drain(..) {
             process.signal(Signal::TERM);
             // A daemon that does not stop is killed. The measurement must continue anyway.
-            let _ended = crate::attempt(|| process.done(PATIENCE));
+            let _ended = netns_tests::bench::attempt(|| process.done(PATIENCE));
         }
     }
 }

@@ -5,10 +5,11 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
+use netns_tests::bench::{host, page};
 use netns_tests::{DEADLINE, Lab, Machine, median, wait_until};
 
 use crate::arguments::Arguments;
-use crate::{host, idle, page};
+use crate::idle;
 
 const NODES: usize = 20;
 const PORT: u16 = 7;

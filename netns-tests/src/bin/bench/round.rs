@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use netns_tests::bench::attempt;
 use netns_tests::{Lab, Machine};
 
 use crate::arguments::Arguments;
-use crate::attempt;
 use crate::figure::{Figure, Figures};
 use crate::measures::{Measure, Subject};
 use crate::meter::Meter;

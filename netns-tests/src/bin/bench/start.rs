@@ -5,11 +5,11 @@ use std::ffi::OsString;
 use std::fs;
 use std::time::{Duration, Instant};
 
+use netns_tests::bench::{host, page};
 use netns_tests::{Lab, Machine, Process, median, quantile};
 use rustix::process::Signal;
 
 use crate::needs::is_on_path;
-use crate::{host, page};
 
 /// Longer than anything that is measured.
 const PATIENCE: Duration = Duration::from_secs(30);

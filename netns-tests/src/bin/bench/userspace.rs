@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
 use std::time::Duration;
 
+use netns_tests::bench::{host, page};
 use netns_tests::{
     Bottleneck, DEADLINE, Internet, Lab, LinkConditions, Machine, Process, Underlay, Up, iperf_server,
     peak_rss_kib,
@@ -11,8 +12,8 @@ use netns_tests::{
 
 use crate::arguments::Arguments;
 use crate::iperf::{Iperf, Stream};
+use crate::pair;
 use crate::peers::hopmesh::node;
-use crate::{host, page, pair};
 
 const MODES: [&str; 2] = ["TUN", "userspace"];
 const IPERF_PORT: u16 = 5201;

@@ -4,9 +4,10 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use netns_tests::bench::attempt;
 use netns_tests::{Internet, Machine, NatKind, PathKind, Router, await_path, quantile, resumed_after_s};
 
-use super::{PATIENCE, attempt, home};
+use super::{PATIENCE, home};
 
 const DOWN: Duration = Duration::from_secs(3);
 const ASLEEP: Duration = Duration::from_secs(10);

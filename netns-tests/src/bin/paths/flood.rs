@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use netns_tests::bench::p50_p95;
 use netns_tests::{Guest, Lab, Machine, stop_ping};
 
-use super::{PATIENCE, p50_p95};
+use super::PATIENCE;
 
 /// Rate of the flood in datagrams per second.
 const FLOOD_PER_S: u32 = 20_000;

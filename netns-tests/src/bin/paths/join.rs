@@ -3,9 +3,10 @@
 use std::net::IpAddr;
 use std::time::Instant;
 
+use netns_tests::bench::{attempt, p50_p95};
 use netns_tests::{Internet, Lab, Machine, NatKind, PathKind, await_path};
 
-use super::{PATIENCE, address, attempt, home, p50_p95};
+use super::{PATIENCE, address, home};
 
 /// The title in the table, and a function that returns the time in seconds.
 type Scenario = (&'static str, fn() -> f64);

@@ -8,32 +8,29 @@ mod event;
 mod flood;
 mod join;
 mod keepalive;
-mod share;
 mod switch;
 mod throughput;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use netns_tests::{Internet, LinkConditions, Machine, NatKind, Plan, Router, quantile};
+use netns_tests::{Internet, LinkConditions, Machine, NatKind, Plan, Router};
 
 const HELP: &str = "\
 Usage: bench paths [--runs N] [WHAT...]
 
   --runs N  runs of each measurement (join: 10, keepalive: 1, others: 5)
-  WHAT      any of join, switch, event, throughput, keepalive, flood, share (all)
+  WHAT      any of join, switch, event, throughput, keepalive, flood (all)
 ";
 /// A benchmark: its name, its default number of runs, and its function.
 type Benchmark = (&'static str, usize, fn(usize));
-const ALL: [Benchmark; 7] = [
+const ALL: [Benchmark; 6] = [
     ("join", 10, join::measure),
     ("switch", 5, switch::measure),
     ("event", 5, event::measure),
     ("throughput", 5, throughput::measure),
     ("keepalive", 1, keepalive::measure),
     ("flood", 5, flood::measure),
-    ("share", 5, share::measure),
 ];
 /// Delay between a home and the internet, in milliseconds.
 const WIRE_MS: u64 = 10;
@@ -74,17 +71,4 @@ fn home(internet: &Internet, kind: NatKind) -> Router {
 fn address(machine: &Machine) -> std::net::IpAddr {
     let status = machine.status();
     status["node"]["addresses"][0].as_str().and_then(|text| text.parse().ok()).expect("a node has addresses")
-}
-
-/// Runs a measurement. Returns `None` if it panics; its machines have printed the reason to standard error.
-fn attempt<T>(run: impl FnOnce() -> T) -> Option<T> {
-    catch_unwind(AssertUnwindSafe(run)).ok()
-}
-
-/// Median and 95th percentile as two cells of a table.
-fn p50_p95(values: &[f64], decimals: usize) -> String {
-    if values.is_empty() {
-        return "– | –".to_owned();
-    }
-    format!("{:.decimals$} | {:.decimals$}", quantile(values, 0.5), quantile(values, 0.95))
 }

@@ -1,8 +1,9 @@
 //! Measures packet loss when a path changes from a relay to a direct one, and when the direct path fails silently.
 
+use netns_tests::bench::p50_p95;
 use netns_tests::{Internet, Machine, NatKind, PathKind, Ping, Router, await_path, stop_ping};
 
-use super::{PATIENCE, home, p50_p95};
+use super::{PATIENCE, home};
 
 /// Interval between pings, in milliseconds.
 const PING_MS: u32 = 5;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use netns_tests::package::{ALL, add_repository, build};
+use netns_tests::package::{self, add_repository, build};
 use netns_tests::{Booted, DEADLINE, Lab, Machine, Process, hopmesh, oldest_hopmesh, wait_until};
 use serde_json::Value;
 
@@ -39,7 +39,7 @@ fn apt_upgrade_keeps_the_membership_and_the_ssh_connection_in_which_it_runs() {
     install_old_packages(&server, &machine);
     laptop.up();
     server.shell(&format!("hopmesh join {} --node-name server", laptop.invite(&[])));
-    for package in ALL {
+    for package in &package::all() {
         server.shell(&format!("systemctl enable --now {package}@home"));
     }
     server.shell("hopmesh topic publish garden/t 21.5 --retain --qos 1");
@@ -82,7 +82,7 @@ fn install_old_packages(server: &Booted, machine: &Machine) {
 fn signed_release(machine: &Machine) -> PathBuf {
     let release = machine.folder().join("release");
     fs::create_dir(&release).unwrap();
-    for package in ALL.map(build) {
+    for package in package::all().iter().map(|name| build(name)) {
         fs::copy(&package, release.join(package.file_name().unwrap())).unwrap();
     }
     let sign = r#""$1/packaging/test-key.sh" key; "$2" sign --key key release"#;
@@ -102,7 +102,7 @@ fn start_session(laptop: &Machine, server: &Booted, address: &str) -> Process {
 }
 
 fn check_new_version_runs(server: &Booted) {
-    for package in ALL {
+    for package in &package::all() {
         let version = server.shell(&format!("dpkg-query --show --showformat '${{Version}}' {package}"));
         assert_eq!(version, env!("CARGO_PKG_VERSION"), "{package}");
         server.shell(&format!("systemctl is-enabled {package}@home && systemctl is-active {package}@home"));

@@ -3,14 +3,14 @@
 
 use std::io::{BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use hub_netns_tests::Hub;
+use netns_tests::bench::{self, Options, host, page};
 use netns_tests::{
-    DEADLINE, Hub, Lab, Machine, Process, cpu_seconds_exact, median, quantile, rss_kib, wait_until,
+    DEADLINE, Lab, Machine, Process, cpu_seconds_exact, median, quantile, rss_kib, wait_until,
 };
-
-use crate::arguments::Arguments;
-use crate::{host, page};
 
 const HUB_PORT: u16 = 1883;
 /// The brokers' ports, each with its `set_tcp_nodelay` setting. One setting gives lower latency and the other higher
@@ -51,11 +51,15 @@ const CASES: [Case; 6] = [
     Case { machines: 2, qos: 1, is_persistent: true },
 ];
 
+fn main() -> ExitCode {
+    bench::run(Options::USUAL, measure)
+}
+
 /// Prints the table.
 ///
 /// # Errors
 /// Returns an error message if the page cannot be written.
-pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
+fn measure(arguments: &Options) -> Result<(), String> {
     let lab = Lab::new();
     let (a, _, b, joined) = lab.pair();
     let hubs = Hub::linked([&a, &b]);

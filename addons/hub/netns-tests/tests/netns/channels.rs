@@ -6,7 +6,8 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use netns_tests::{Hub, Internet, Lab, LinkConditions, Machine, Process, Underlay, npm, wait_until};
+use hub_netns_tests::Hub;
+use netns_tests::{Internet, Lab, LinkConditions, Machine, Process, Underlay, wait_until};
 use serde_json::{Value, json};
 
 /// Only a failing test waits this long.
@@ -135,9 +136,8 @@ fn the_documented_example_and_mqtt_js_run_in_chromium() {
     let [a, b] = &machines;
     let [at_a, at_b] = hubs(&machines);
     let example = |hub: &Hub, name: &str| {
-        let (_, rest) = include_str!("../../../addons/hub/README.md")
-            .split_once(&format!("```js\n// {name}.mjs\n"))
-            .unwrap();
+        let (_, rest) =
+            include_str!("../../../README.md").split_once(&format!("```js\n// {name}.mjs\n")).unwrap();
         rest.split_once("```").unwrap().0.replace("ws://127.0.0.1:8083/TOKEN", &hub.token(name))
     };
     let _server = node(a, &example(&at_a, "server"), &Value::Null);
@@ -203,7 +203,7 @@ fn page(machine: &Machine, script: &str, options: &Value) -> Process {
 
 /// Returns the path of a script that includes its packages. Node.js also starts much faster from one file.
 fn bundle(machine: &Machine, script: &str) -> String {
-    let modules = npm("hub").unwrap().join("node_modules");
+    let modules = crate::node_modules();
     let [source, bundle] = ["source", "bundle"]
         .map(|kind| format!("{}/{kind}-{}.mjs", machine.folder().display(), script.len()));
     fs::write(&source, script).unwrap();

@@ -1,7 +1,8 @@
 //! Acknowledged messages, retained messages and wills survive outages, restarts and crashes.
 #![cfg(test)]
 
-use netns_tests::{AddOn, DEADLINE, Hub, Lab, Machine, wait_until};
+use hub_netns_tests::Hub;
+use netns_tests::{AddOn, DEADLINE, Lab, Machine, wait_until};
 
 use super::mosquitto::{payloads, shell, subscribe};
 

@@ -3,7 +3,8 @@
 
 use std::fs;
 
-use netns_tests::{DEADLINE, Hub, Lab, Machine, wait_until};
+use hub_netns_tests::Hub;
+use netns_tests::{DEADLINE, Lab, Machine, wait_until};
 use serde_json::{Value, json};
 
 use super::mosquitto::{payloads, python, shell, subscribe};

@@ -1,4 +1,4 @@
-//! The add-on `hopmesh-hub`.
+//! Tests of `hopmesh-hub` in network namespaces. They form one program, because linking takes long.
 
 mod channels;
 mod durability;
@@ -7,3 +7,11 @@ mod mosquitto;
 mod package;
 mod service;
 mod topics;
+
+use std::path::PathBuf;
+
+/// Returns the folder with the npm packages that the programs in `clients/` need.
+fn node_modules() -> PathBuf {
+    let folder = netns_tests::npm("hub", include_str!("../../clients/hub.package.json"));
+    folder.expect("the packages must install").join("node_modules")
+}

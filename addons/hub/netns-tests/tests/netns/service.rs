@@ -3,7 +3,8 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
-use netns_tests::{DEADLINE, Hub, Lab, Machine, wait_until};
+use hub_netns_tests::Hub;
+use netns_tests::{DEADLINE, Lab, Machine, wait_until};
 use serde_json::json;
 
 fn retain(machine: &Machine, topic: &str, message: &str) {

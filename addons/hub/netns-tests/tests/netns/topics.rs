@@ -3,7 +3,8 @@
 
 use std::fs;
 
-use netns_tests::{DEADLINE, Hub, Lab, Machine, npm, wait_until};
+use hub_netns_tests::Hub;
+use netns_tests::{DEADLINE, Lab, Machine, wait_until};
 use rustix::process::Signal;
 
 use super::mosquitto::{CLIENTS, payloads, python, shell, subscribe};
@@ -21,7 +22,7 @@ fn allow(admin: &Machine, other: &Machine, rules: &[(&str, &[&str])]) {
 
 #[test]
 fn mosquitto_and_mqtt_js_reach_another_machine() {
-    let modules = npm("hub").unwrap().join("node_modules");
+    let modules = crate::node_modules();
     let lab = Lab::new();
     let (a, _, b, up) = lab.pair();
     let _hubs = Hub::linked([&a, &b]);

@@ -1,4 +1,4 @@
-//! The MQTT brokers of several hubs in virtual time. `netns-tests` checks the protocol with real clients.
+//! The MQTT brokers of several hubs in virtual time. `addons/hub/netns-tests` checks the protocol with real clients.
 
 mod client;
 mod delivery;

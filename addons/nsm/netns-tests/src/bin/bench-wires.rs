@@ -1,12 +1,12 @@
 //! `bench wires`: compares TCP through a virtual wire with TCP through the mesh, and times the opening of many wires.
 
 use std::net::IpAddr;
+use std::process::ExitCode;
 use std::time::Instant;
 
-use netns_tests::{DEADLINE, Lab, Machine, Nsm, Process, iperf_tcp, median, quantile, rss_kib};
-
-use crate::arguments::Arguments;
-use crate::{host, page};
+use netns_tests::bench::{self, Options, host, page};
+use netns_tests::{DEADLINE, Lab, Machine, Process, iperf_tcp, median, quantile, rss_kib};
+use nsm_netns_tests::Nsm;
 
 const WIRES: usize = 1000;
 /// The services, each with the options of its offer and the endpoint's address.
@@ -15,11 +15,15 @@ const SERVICES: [(&str, &[&str], [u8; 4]); 2] = [
     ("ethernet", &["--addresses", "172.21.0.0/16", "--ethernet"], [172, 21, 0, 1]),
 ];
 
+fn main() -> ExitCode {
+    bench::run(Options::USUAL, measure)
+}
+
 /// Prints the table.
 ///
 /// # Errors
 /// Returns an error message if the page cannot be written.
-pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
+fn measure(arguments: &Options) -> Result<(), String> {
     let lab = Lab::new();
     let (a, up, b, _) = lab.pair();
     let managers = [&a, &b].map(Nsm::start);

@@ -1,4 +1,4 @@
-//! The add-on `hopmesh-nsm`.
+//! Tests of `hopmesh-nsm` in network namespaces. They form one program, because linking takes long.
 
 mod helper;
 mod network_services;
@@ -6,3 +6,11 @@ mod package;
 mod ports;
 mod stock_programs;
 mod vwires;
+
+use netns_tests::Python;
+
+/// The packages that the programs in `clients/` need.
+const PYTHON: Python = Python {
+    name: "python-nsm",
+    packages: "grpcio==1.86.1 grpcio-tools==1.86.0 cryptography==51.0.1 grpclib==0.4.9 PyJWT==2.15.1 regopy==1.5.2",
+};

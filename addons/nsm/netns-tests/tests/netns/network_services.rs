@@ -1,16 +1,17 @@
 //! The manager of network services: registries, selection, contexts, users, leases and scale (addons/nsm/nsm.md).
 //!
-//! Most assertions are in clients/nsm/features.py, which calls the API directly.
+//! Most assertions are in clients/features.py, which calls the API directly.
 
 use std::path::Path;
 use std::time::Instant;
 
-use netns_tests::{AddOn, DEADLINE, Lab, Machine, Nsm, Python, Underlay, wait_until};
+use netns_tests::{AddOn, DEADLINE, Lab, Machine, Underlay, wait_until};
+use nsm_netns_tests::Nsm;
 
 /// Runs a scenario with the managers in two state directories, and a container for each.
 fn run(scenario: &str, sides: [(&Path, &Machine); 2]) {
-    let python = Python::Nsm.interpreter().expect("Python is installed");
-    let script = format!("{}/clients/nsm/features.py", env!("CARGO_MANIFEST_DIR"));
+    let python = crate::PYTHON.interpreter().expect("Python is installed");
+    let script = format!("{}/clients/features.py", env!("CARGO_MANIFEST_DIR"));
     let mut words = vec![python.to_str().expect("UTF-8"), "-B", &script, scenario];
     words.extend(
         sides.iter().flat_map(|(path, container)| [path.to_str().expect("UTF-8"), container.namespace()]),

@@ -4,10 +4,11 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 
 use netns_tests::package::{build, install, only_the_user_is_left, snapshot};
-use netns_tests::{Booted, DEADLINE, Lab, Nsm, as_nobody, wait_until};
+use netns_tests::{Booted, DEADLINE, Lab, as_nobody, wait_until};
+use nsm_netns_tests::Nsm;
 use serde_json::Value;
 
-const PAGE: &str = include_str!("../../../addons/nsm/README.md");
+const PAGE: &str = include_str!("../../../README.md");
 /// Sends back everything that it receives from the endpoint.
 const ECHO: &str = "systemd-run --collect --unit echo -p NetworkNamespacePath=/run/netns/app bash -c 'exec cat <>/dev/tcp/172.20.0.1/7 >&0'";
 /// Sends SIGHUP to a command that waits for its agent, and checks that its socket is gone.

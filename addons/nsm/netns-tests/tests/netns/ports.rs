@@ -2,9 +2,8 @@
 
 use std::net::{IpAddr, UdpSocket};
 
-use netns_tests::{
-    DEADLINE, Internet, Lab, Machine, NatKind, Nsm, Process, hashed_transfer, peer, wait_until,
-};
+use netns_tests::{DEADLINE, Internet, Lab, Machine, NatKind, Process, hashed_transfer, peer, wait_until};
+use nsm_netns_tests::Nsm;
 use rustix::process::Signal;
 
 /// The server's addresses: on the IP wire, then on the Ethernet wire.

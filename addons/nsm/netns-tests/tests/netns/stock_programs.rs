@@ -1,4 +1,4 @@
-//! The API of Network Service Mesh, used by stand-ins for its stock programs (clients/nsm) on two machines behind NATs.
+//! The API of Network Service Mesh, used by stand-ins for its stock programs (`clients/`) on two machines behind NATs.
 //!
 //! The stand-ins check every path with Rego rules, and exit if it breaks one.
 
@@ -6,7 +6,8 @@
 
 use std::time::Instant;
 
-use netns_tests::{DEADLINE, Internet, Machine, NatKind, Nsm, Process, Python, wait_until};
+use netns_tests::{DEADLINE, Internet, Machine, NatKind, Process, wait_until};
+use nsm_netns_tests::Nsm;
 use rustix::process::Signal;
 
 /// The endpoint has only these two addresses, so a connection that it has not released blocks the next one.
@@ -60,8 +61,8 @@ impl<'m> Side<'m> {
     }
 
     fn start(&self, script: &str, variables: &[&str]) -> Process {
-        let python = Python::Nsm.interpreter().unwrap();
-        let script = format!("{}/clients/nsm/{script}.py", env!("CARGO_MANIFEST_DIR"));
+        let python = crate::PYTHON.interpreter().unwrap();
+        let script = format!("{}/clients/{script}.py", env!("CARGO_MANIFEST_DIR"));
         let spiffe = format!("SPIFFE_ENDPOINT_SOCKET=unix://{}", self.nsm.spiffe_socket.display());
         let manager = format!("NSM_CONNECT_TO=unix://{}", self.nsm.socket.display());
         let folder = format!("TMPDIR={}", self.machine.folder().display());

@@ -5,9 +5,10 @@ use std::net::{IpAddr, UdpSocket};
 use std::process::Command;
 
 use netns_tests::{
-    AddOn, DEADLINE, Internet, Lab, Machine, Nsm, OwnEtc, Underlay, as_nobody, hashed_transfer, hopmesh,
-    receives, wait_until,
+    AddOn, DEADLINE, Internet, Lab, Machine, OwnEtc, Underlay, as_nobody, hashed_transfer, hopmesh, receives,
+    wait_until,
 };
+use nsm_netns_tests::Nsm;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 

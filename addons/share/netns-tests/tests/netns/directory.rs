@@ -1,10 +1,11 @@
 //! The public directory, in a DHT of two implementations. `addons/share/dht` tests large hostile DHTs in virtual time.
 
 use netns_tests::{
-    DEADLINE, Echo, Implementation, Internet, LinkConditions, Machine, NatKind, Plan, Process, Share,
-    Visitor, captured_udp, hopmesh, wait_until,
+    DEADLINE, Echo, Implementation, Internet, LinkConditions, Machine, NatKind, Plan, Process, captured_udp,
+    hopmesh, wait_until,
 };
 use serde_json::Value;
+use share_netns_tests::{Share, Visitor};
 
 const TITLE: &str = "Chess for beginners";
 const PUBLIC: [&str; 7] = ["web", "--port", "8000", "--public", TITLE, "--topic", "chess"];
@@ -132,7 +133,8 @@ fn liars_can_neither_alter_nor_revive_an_entry() {
 }
 
 fn liar(machine: &Machine, own: &str, all: &[String]) -> Process {
-    let mut words = vec!["/usr/bin/python3", concat!(env!("CARGO_MANIFEST_DIR"), "/dht_liar.py"), own];
+    let mut words =
+        vec!["/usr/bin/python3", concat!(env!("CARGO_MANIFEST_DIR"), "/clients/dht_liar.py"), own];
     words.extend(all.iter().map(String::as_str));
     let process = machine.start(&words);
     assert!(process.wait_stdout(DEADLINE, |text| text.find("listens")).is_some(), "{}", process.stderr());

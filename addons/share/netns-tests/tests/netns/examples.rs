@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use netns_tests::package::{build, install, only_the_user_is_left, snapshot};
 use netns_tests::{
-    Booted, DEADLINE, Echo, Implementation, Internet, Machine, NatKind, Process, Share, hopmesh, wait_until,
+    Booted, DEADLINE, Echo, Implementation, Internet, Machine, NatKind, Process, hopmesh, wait_until,
 };
+use share_netns_tests::Share;
 
-const PAGE: &str = include_str!("../../../addons/share/README.md");
+const PAGE: &str = include_str!("../../../README.md");
 const CONTENT: &str = "Hello from home";
 
 /// A new owner and a visitor without a node, each behind a NAT.

@@ -3,7 +3,8 @@
 //! One pair runs for each strategy and role. `HOPMESH_MATRIX=full` runs all of them.
 
 use netns_tests::NatKind::{self, Firewall, LinuxOpenInput, PortRestricted, SymBlock512, SymRandom, SymSeq};
-use netns_tests::{DEADLINE, Echo, Internet, Ipv6, LinkConditions, Plan, Share, Visitor, wait_until};
+use netns_tests::{DEADLINE, Echo, Internet, Ipv6, LinkConditions, Plan, wait_until};
+use share_netns_tests::{Share, Visitor};
 
 use super::paths::join;
 

@@ -4,7 +4,8 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 
-use netns_tests::{AddOn, DEADLINE, Echo, Internet, Machine, NatKind, Share, Visitor, wait_until};
+use netns_tests::{AddOn, DEADLINE, Echo, Internet, Machine, NatKind, wait_until};
+use share_netns_tests::{Share, Visitor};
 
 const WEB: [&str; 3] = ["web", "--port", "8000"];
 

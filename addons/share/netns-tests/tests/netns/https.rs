@@ -1,14 +1,13 @@
 //! `hopmesh share --https`, with curl as the browser.
 
 mod certbot;
-mod fixture;
 
 use std::fs;
 use std::net::TcpStream;
 use std::time::Instant;
 
-use fixture::{Browser, DOMAIN, Member, address, await_output};
 use netns_tests::{DEADLINE, Internet, NatKind, wait_until};
+use share_netns_tests::https::{Browser, DOMAIN, Member, address, await_output};
 
 const WEB: &str = "web --port 8080 --https";
 const ROOT: &str = "https://share.example.org/";

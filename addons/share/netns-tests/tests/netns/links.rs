@@ -4,8 +4,9 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant, SystemTime};
 
-use netns_tests::{DEADLINE, Done, Echo, Internet, Machine, Share, Visitor, as_nobody, hopmesh, wait_until};
+use netns_tests::{DEADLINE, Done, Echo, Internet, Machine, as_nobody, hopmesh, wait_until};
 use rustix::process::Signal;
+use share_netns_tests::{Share, Visitor};
 
 /// Expiry and `stop` must end live connections within this time.
 const ENDED: Duration = Duration::from_secs(2);

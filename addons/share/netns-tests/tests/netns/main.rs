@@ -1,4 +1,4 @@
-//! The add-on `hopmesh-share`.
+//! Tests of `hopmesh-share` in network namespaces. They form one program, because linking takes long.
 
 mod directory;
 mod examples;

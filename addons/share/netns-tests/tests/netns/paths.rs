@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use netns_tests::{
-    DEADLINE, Echo, Implementation, Internet, LinkConditions, Machine, NatKind, Plan, Router, Share, Visitor,
-    wait_until,
+    DEADLINE, Echo, Implementation, Internet, LinkConditions, Machine, NatKind, Plan, Router, wait_until,
 };
+use share_netns_tests::{Share, Visitor};
 
 use super::hostile::{add_mesh_address, decode};
 
@@ -51,7 +51,7 @@ fn hides_a_mesh_address_from_the_dht(home: &Router, owner: &Machine, agent: &Sha
     assert!(!is_named(), "the link must not have a mesh address");
 }
 
-/// One test, because the DHT takes long to start. `cargo xtask bench paths share` measures how long a visitor waits.
+/// One test, because the DHT takes long to start. `cargo xtask bench share` measures how long a visitor waits.
 #[test]
 fn the_dht_connects_two_homes_without_a_public_member() {
     let internet = Internet::new();

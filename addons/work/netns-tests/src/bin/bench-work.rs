@@ -1,14 +1,14 @@
 //! `bench work`: the idle cost of workloads, the time to replace a replica, and scaling from 0 to 100 replicas.
 
 use std::collections::BTreeMap;
+use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use netns_tests::{Booted, Lab, Work, median, quantile, wait_until};
+use netns_tests::bench::{self, Options, host, page};
+use netns_tests::{Booted, Lab, median, quantile, wait_until};
 use serde_json::Value;
-
-use crate::arguments::Arguments;
-use crate::{host, page};
+use work_netns_tests::Work;
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 /// Number of replicas in the failure measurement: two on each machine.
@@ -20,11 +20,15 @@ const IDLE: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(200);
 const PATIENCE: Duration = Duration::from_secs(300);
 
+fn main() -> ExitCode {
+    bench::run(Options::USUAL, measure)
+}
+
 /// Prints the table.
 ///
 /// # Errors
 /// Returns an error message if the page cannot be written.
-pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
+fn measure(arguments: &Options) -> Result<(), String> {
     let lab = Lab::new();
     let networks = NAMES.map(|name| lab.machine(name));
     let [first, others @ ..] = &mut Work::start(networks.each_ref());

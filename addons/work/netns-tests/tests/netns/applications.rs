@@ -3,7 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use netns_tests::{Booted, Lab, Work};
+use netns_tests::{Booted, Lab};
+use work_netns_tests::Work;
 
 use super::kubectl::install;
 
@@ -106,7 +107,7 @@ fn volumes_are_listed_and_deleted(a: &Booted) {
 
 fn copy(machine: &Booted, files: &[&str]) {
     install(machine);
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/work/applications");
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/netns/applications");
     files.iter().for_each(|file| machine.put(&folder.join(file), &format!("/root/{file}")));
 }
 

@@ -4,8 +4,9 @@
 
 use std::time::{Duration, Instant};
 
-use netns_tests::{Booted, Internet, Machine, NatKind, Work};
+use netns_tests::{Booted, Internet, Machine, NatKind};
 use serde_json::{Value, json};
+use work_netns_tests::Work;
 
 const NAMES: [&str; 5] = ["laptop", "desk", "a", "b", "c"];
 /// Time for one step on a busy machine.
@@ -174,7 +175,7 @@ fn a_lost_machine_is_replaced_and_its_job_repeated(desk: &Booted, victim: &Boote
 }
 
 fn the_policy_limits_deployment_and_traffic(admin: &Machine, desk: &Booted, host: &Booted) {
-    let (_, section) = include_str!("../../../addons/work/README.md")
+    let (_, section) = include_str!("../../../README.md")
         .split_once("## Access")
         .expect("the README must have the section Access");
     let policy =

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use netns_tests::{Booted, Lab, Work, wait_for};
+use netns_tests::{Booted, Lab, wait_for};
+use work_netns_tests::Work;
 
 /// Time for one step on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use netns_tests::{Booted, Lab, Work};
+use netns_tests::{Booted, Lab};
 use serde_json::Value;
+use work_netns_tests::Work;
 
 const NAMES: [&str; 4] = ["ada", "bob", "cyd", "dan"];
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -173,10 +174,7 @@ mod long {
         let lab = Lab::new();
         let nets = [0, 1, 2].map(|index| lab.machine(NAMES[index]));
         let mut all = Work::start(nets.each_ref());
-        all[0].put(
-            &Path::new(env!("CARGO_MANIFEST_DIR")).join("../addons/work/postgres.toml"),
-            "postgres.toml",
-        );
+        all[0].put(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../postgres.toml"), "postgres.toml");
         submit(&all, &["db", "--exclusive", "--volume", "/srv/db", "--memory", "1G", "./postgres.toml"]);
         let hosts = expect(&all, "three replicas run", || {
             Some(ready(&all[0], "db")).filter(|hosts| hosts.len() == 3)

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use netns_tests::{
-    Booted, Internet, Ipv6, Machine, NatKind, Plan, Process, RESOLVER, Router, Underlay, Work, wait_until,
+    Booted, Internet, Ipv6, Machine, NatKind, Plan, Process, RESOLVER, Router, Underlay, wait_until,
 };
+use work_netns_tests::Work;
 
 /// Time for one step on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);

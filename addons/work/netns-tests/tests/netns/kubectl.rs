@@ -8,8 +8,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use netns_tests::{Booted, Done, Lab, Machine, Python, Work};
+use netns_tests::{Booted, Done, Lab, Machine, Python};
+use work_netns_tests::Work;
 
+/// Kubernetes' client for Python.
+const CLIENT: Python = Python { name: "python-kubernetes", packages: "kubernetes==37.0.3" };
 /// Precedes each command. `await PATTERN COMMAND` repeats a command until its output matches.
 const PRELUDE: &str = r#"exec 2>&1; cd; await() {
     p=$1; shift; until last=$("$@" 2>&1); grep -q "$p" <<< "$last"; do
@@ -56,7 +59,7 @@ fn a_pod_reads_only_what_the_roles_of_its_account_list() {
 }
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/work/kubectl")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/netns/kubectl")
 }
 
 pub(super) fn install(machine: &Booted) {
@@ -80,7 +83,7 @@ fn prepare_desk(machine: &Machine, booted: &Booted) -> Vec<String> {
         ("KUBECONFIG", home.join("kubeconfig")),
         ("TMUX_TMPDIR", home),
         ("FILES", folder()),
-        ("PYTHON", Python::Kubernetes.interpreter().unwrap()),
+        ("PYTHON", CLIENT.interpreter().unwrap()),
     ];
     paths.iter().map(|(name, path)| format!("{name}={}", path.display())).collect()
 }

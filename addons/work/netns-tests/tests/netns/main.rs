@@ -1,4 +1,4 @@
-//! The add-on `hopmesh-work`.
+//! Tests of `hopmesh-work` in network namespaces. They form one program, because linking takes long.
 
 mod applications;
 mod commands;

@@ -3,8 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
-use netns_tests::{AddOn, Done, Internet, Lab, Machine, Work, wait_until};
+use netns_tests::{AddOn, Done, Internet, Lab, Machine, wait_until};
 use serde_json::{Value, json};
+use work_netns_tests::Work;
 
 /// Covers several retries of a fetch on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);

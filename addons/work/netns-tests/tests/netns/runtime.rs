@@ -10,10 +10,12 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
+use netns_tests::debian::debian;
 use netns_tests::package::{build, install, only_the_user_is_left, snapshot};
-use netns_tests::{Booted, Lab, Work, wait_until};
+use netns_tests::{Booted, Lab, wait_until};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
+use work_netns_tests::{Work, workloads};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 /// Prints three lines, and idles.
@@ -78,7 +80,7 @@ fn container_images_run_as_confined_pods() {
 fn an_upgrade_keeps_the_pods_and_a_purge_keeps_only_volumes() {
     let lab = Lab::new();
     let net = lab.machine("ada");
-    let ada = &Booted::for_workloads(&net);
+    let ada = &Booted::boot(&net, &[&workloads(), &debian()]);
     for package in ["hopmesh", "hopmesh-work"] {
         ada.put(&build(package), &format!("root/{package}.deb"));
     }

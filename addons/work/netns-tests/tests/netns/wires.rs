@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use netns_tests::{Booted, Lab, Work, wait_for, wait_until};
+use netns_tests::{Booted, Lab, wait_for, wait_until};
 use serde_json::json;
+use work_netns_tests::Work;
 
 /// Time for one step on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -1,8 +1,7 @@
 //! The real certbot, with pebble as the certificate authority.
 
 use netns_tests::{DEADLINE, Internet, wait_until};
-
-use super::fixture::{Browser, DOMAIN, Member, address, shell};
+use share_netns_tests::https::{Browser, DOMAIN, Member, address, shell};
 
 /// Configures certbot for pebble, and runs pebble.
 const AUTHORITY: &str = r#"

@@ -2,6 +2,7 @@
 
 use netns_tests::{EMULATED_DEADLINE, Emulated, Lab, Running, wait_until};
 use serde_json::{Value, json};
+use work_netns_tests::workloads;
 
 use super::{IMAGE, container};
 
@@ -12,7 +13,7 @@ const CLIENT: &str = "import socket, struct, sys; s = socket.socket(1); s.connec
 #[test]
 fn emulated_cgroup_v2_enforces_the_limits_and_a_power_cut_leaves_no_container() {
     let lab = Lab::new();
-    let computer = Emulated::debian(lab.machine("ada"), "hopmesh-work");
+    let computer = Emulated::debian(lab.machine("ada"), workloads(), "hopmesh-work");
     let ada = boot(&computer);
     assert_eq!(ada.shell("stat -fc %T /sys/fs/cgroup"), "cgroup2fs\n");
     ada.shell(&IMAGE.replace('\n', " "));

@@ -1,7 +1,8 @@
 //! Images, volumes, files and the rights of containers.
 
-use netns_tests::{Booted, Work, wait_until};
+use netns_tests::{Booted, wait_until};
 use serde_json::{Value, json};
+use work_netns_tests::Work;
 
 use super::life::{await_status, start_pod};
 use super::{IDLE, IMAGE, PATIENCE, act, await_problem, call, container, exec, finish, with_machine};
