@@ -7,7 +7,7 @@
 //!
 //! All steps run even if one fails. The last line of the output is the number of passed and failed tests.
 
-mod add_on;
+pub(crate) mod add_on;
 mod documents;
 mod fingerprint;
 mod formats;
@@ -31,7 +31,7 @@ use summary::Summary;
 /// Number of seeds of each kind for `long`, which take 30 to 90 minutes on two cores.
 const LONG_SEEDS: &str = "3000";
 /// Selects the tests of `long` that need root.
-const IN_NAMESPACES: &str = "package(hopmesh-netns-tests)";
+const IN_NAMESPACES: &str = "package(/-netns-tests$/)";
 
 /// Runs the named groups, or all tests of the VPN.
 ///

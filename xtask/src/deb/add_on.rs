@@ -1,6 +1,6 @@
 //! The package of the node, and those of the programs that run beside it.
 //!
-//! The package `NAME` is a row of [`ADD_ONS`] and three files in its add-on's `systemd/`: `NAME@.service`,
+//! The package `NAME` is its add-on's `packaging/deb.rs` and three files in its `systemd/`: `NAME@.service`,
 //! `sysusers.d/NAME.conf` and `callers/NAME.toml`. A purge removes `/var/lib/PROGRAM` and `/run/PROGRAM` for each program.
 
 use crate::process::NODE_CRATES;
@@ -20,79 +20,10 @@ pub(super) const NODE: Package = Package {
 
 /// All add-ons.
 pub(super) const ADD_ONS: &[Package] = &[
-    Package {
-        name: "hopmesh-hub",
-        crates: &["hopmesh-hub"],
-        programs: &["hopmesh-hub", "hopmesh-topic"],
-        units: &[],
-        depends: &[],
-        recommends: &[],
-        scripts: &[],
-        docs: &["README.md", "topics.md"],
-        description: &[
-            "channels and MQTT topics for programs in a Hopmesh network",
-            "The hub on each machine serves its local programs and browsers, and exchanges",
-            "their messages with the other hubs. There is no central broker.",
-        ],
-    },
-    Package {
-        name: "hopmesh-nsm",
-        crates: &["hopmesh-nsm", "hopmesh-nsm-vwire", "hopmesh-nsm-helper"],
-        programs: &["hopmesh-nsm", "hopmesh-wire", "hopmesh-wire-helper"],
-        units: &["hopmesh-wire-helper.socket", "hopmesh-wire-helper.service"],
-        depends: &["iproute2", "nftables"],
-        recommends: &[],
-        scripts: &[
-            ("postinst", include_str!("../../../packaging/deb/add-on/nsm.postinst")),
-            ("prerm", include_str!("../../../packaging/deb/add-on/nsm.prerm")),
-            ("postrm", include_str!("../../../packaging/deb/add-on/nsm.postrm")),
-        ],
-        docs: &["README.md", "nsm.md"],
-        description: &[
-            "network services over virtual wires in a Hopmesh network",
-            "A container or namespace asks for a network service by name, and gets an",
-            "interface that leads to it. The API is that of Network Service Mesh.",
-        ],
-    },
-    Package {
-        name: "hopmesh-work",
-        crates: &["hopmesh-work", "hopmesh-work-runner"],
-        programs: &["hopmesh-work", "hopmesh-work-runner"],
-        units: &[
-            "hopmesh-work-runner.socket",
-            "hopmesh-work-runner.service",
-            "hopmesh-work-podman.socket",
-            "hopmesh-work-podman.service",
-        ],
-        depends: &["dbus-system-bus", "nftables", "systemd (>= 252)"],
-        recommends: &[],
-        scripts: &[
-            ("prerm", include_str!("../../../packaging/deb/add-on/work.prerm")),
-            ("postrm", include_str!("../../../packaging/deb/add-on/work.postrm")),
-        ],
-        docs: &["README.md", "compose.md", "postgres.toml", "services.md"],
-        description: &[
-            "workloads without a control plane in a Hopmesh network",
-            "Runs programs on the machines that have room, and elsewhere when one fails.",
-            "Images need podman and crun, and exclusive work needs etcd-server.",
-        ],
-    },
-    Package {
-        name: "hopmesh-share",
-        crates: &["hopmesh-share"],
-        programs: &["hopmesh-share", "hopmesh-open", "hopmesh-find"],
-        units: &[],
-        depends: &[],
-        // Only links for browsers need it, to verify a gateway.
-        recommends: &["ca-certificates"],
-        scripts: &[("postrm", include_str!("../../../packaging/deb/add-on/share.postrm"))],
-        docs: &["README.md", "PROTOCOL.md", "dht/README.md"],
-        description: &[
-            "links to single services of a Hopmesh network",
-            "Shares one service with people outside the network, opens such links, and",
-            "searches the public directory. Visitors need no node and no root rights.",
-        ],
-    },
+    include!("../../../addons/hub/packaging/deb.rs"),
+    include!("../../../addons/nsm/packaging/deb.rs"),
+    include!("../../../addons/work/packaging/deb.rs"),
+    include!("../../../addons/share/packaging/deb.rs"),
 ];
 
 /// One package.

@@ -46,27 +46,6 @@ pub(crate) const NODE: Tool = Tool {
     is_suitable: |version| version >= [20, 10].as_slice() && is_installed("npm"),
     source: Source::DebianNode,
 };
-/// A test compares its output with a transcript of this version.
-pub(crate) const KUBECTL: Tool = Tool {
-    name: "kubectl",
-    version_arguments: &["version", "--client"],
-    is_suitable: |version| version.starts_with(&[1, 32]),
-    source: Source::Debian,
-};
-/// Installs a chart through the API of `hopmesh-work`.
-pub(crate) const HELM: Tool = Tool {
-    name: "helm",
-    version_arguments: &["version", "--short"],
-    is_suitable: |version| version.starts_with(&[4, 2]),
-    source: Source::Conda { package: "kubernetes-helm", version: "4.2" },
-};
-/// Shows pods, logs and a shell through the same API.
-pub(crate) const K9S: Tool = Tool {
-    name: "k9s",
-    version_arguments: &["version", "--short"],
-    is_suitable: |version| version.starts_with(&[0, 50]),
-    source: Source::Conda { package: "k9s", version: "0.50" },
-};
 
 /// Compiles C and links for other systems. `packaging/runtime.cdx.json` names the version of its musl.
 pub(crate) const ZIG: Tool = Tool {
@@ -106,14 +85,15 @@ pub(crate) const ACTIONLINT: Tool = Tool {
 
 /// A program that the tests need.
 pub(crate) struct Tool {
-    name: &'static str,
+    pub(crate) name: &'static str,
     /// The arguments that make the program print its version.
-    version_arguments: &'static [&'static str],
-    is_suitable: fn(&[u32]) -> bool,
-    source: Source,
+    pub(crate) version_arguments: &'static [&'static str],
+    pub(crate) is_suitable: fn(&[u32]) -> bool,
+    pub(crate) source: Source,
 }
 
-enum Source {
+/// Where a missing program comes from.
+pub(crate) enum Source {
     /// The build of conda-forge if micromamba is installed, because compiling takes minutes. Otherwise crates.io.
     Crate { version: &'static str },
     /// A package of conda-forge.
@@ -135,7 +115,7 @@ impl Tool {
         let name = self.name;
         // Only root can run our Node.js, so it cannot be asked for its version.
         let is_unpacked = matches!(self.source, Source::DebianNode) && folder().join("bin/node").exists();
-        if is_unpacked || self.version().is_some_and(|version| (self.is_suitable)(&version)) {
+        if is_unpacked || self.version().is_some_and(|printed| self.accepts(&printed)) {
             return Ok(());
         }
         announce(&format!("installing {name} in target/tools"));
@@ -154,9 +134,14 @@ impl Tool {
         })
     }
 
-    fn version(&self) -> Option<Vec<u32>> {
+    /// Whether the program is suitable if it prints this as its version.
+    pub(crate) fn accepts(&self, printed: &str) -> bool {
+        parse_version(printed).is_some_and(|version| (self.is_suitable)(&version))
+    }
+
+    fn version(&self) -> Option<String> {
         let printed = command(self.name).args(self.version_arguments).output().ok()?;
-        parse_version(&String::from_utf8_lossy(&printed.stdout))
+        Some(String::from_utf8_lossy(&printed.stdout).into_owned())
     }
 }
 
@@ -280,13 +265,9 @@ mod tests {
 
     #[test]
     fn accepts_only_suitable_versions() {
-        let accepts =
-            |tool: &Tool, text| parse_version(text).is_some_and(|version| (tool.is_suitable)(&version));
-        assert!(accepts(&KUBECTL, "Client Version: v1.32.4-dispatcher\nKustomize Version: v5.5.0"));
-        assert!(!accepts(&KUBECTL, "Client Version: v1.33.0"));
-        assert!(accepts(&NEXTEST, "cargo-nextest 0.9.143 (60fa45f63 2026-08-04)"));
-        assert!(!accepts(&NEXTEST, "cargo-nextest 0.9.99"));
-        assert!(!accepts(&NODE, "v18.20.4"));
-        assert!(!accepts(&DENY, ""));
+        assert!(NEXTEST.accepts("cargo-nextest 0.9.143 (60fa45f63 2026-08-04)"));
+        assert!(!NEXTEST.accepts("cargo-nextest 0.9.99"));
+        assert!(!NODE.accepts("v18.20.4"));
+        assert!(!DENY.accepts(""));
     }
 }
