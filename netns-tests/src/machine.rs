@@ -239,6 +239,14 @@ impl Machine {
         self.start(words).done(COMMAND)
     }
 
+    /// Runs a script in the namespace and returns its output.
+    ///
+    /// # Panics
+    /// If one of its commands fails.
+    pub fn shell(&self, script: &str) -> String {
+        self.run(&["sh", "-ec", script]).ok()
+    }
+
     pub(crate) fn start_words(&self, words: &[OsString], input: Option<&[u8]>) -> Process {
         let enter = ["ip", "netns", "exec", self.namespace.name()].map(OsString::from);
         Process::start(&[&enter, words].concat(), input)

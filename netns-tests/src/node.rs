@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::{Done, Internet, Lab, Machine, Process, Underlay, hopmesh};
+use crate::{Done, Internet, Lab, Machine, Process, Underlay, hopmesh, wait_until};
 
 /// Timeout of the tests for any answer of the program. It is not a guarantee of the program.
 pub const DEADLINE: Duration = Duration::from_secs(30);
@@ -222,6 +222,23 @@ impl Machine {
     #[must_use]
     pub fn status(&self) -> Value {
         self.json(&["status"])
+    }
+
+    /// The sentences of the problems that `status` reports.
+    ///
+    /// # Panics
+    /// If the status has no such list.
+    #[must_use]
+    pub fn problems(&self) -> Vec<String> {
+        serde_json::from_value(self.status()["problems"].take()).expect("the field must be a list of texts")
+    }
+
+    /// Waits until `status` reports a problem that contains `words`, and returns that problem.
+    pub fn await_problem(&self, words: &str) -> String {
+        // Some problems appear only after an attempt to connect has timed out.
+        wait_until(&format!("{} reports {words:?}", self.name()), 2 * DEADLINE, || {
+            self.problems().into_iter().find(|problem| problem.contains(words))
+        })
     }
 
     /// The output of `peers --all --json`, which includes revoked nodes.

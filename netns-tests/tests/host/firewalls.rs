@@ -8,25 +8,15 @@ use serde_json::Value;
 
 const OFFICE: &str = "192.168.9.0/24";
 
-fn problems(machine: &Machine) -> Vec<String> {
-    serde_json::from_value(machine.status()["problems"].clone()).expect("the field must be a list of texts")
-}
-
-fn await_problem(machine: &Machine, words: &str) -> String {
-    wait_until(&format!("{} reports {words:?}", machine.name()), DEADLINE, || {
-        problems(machine).into_iter().find(|problem| problem.contains(words))
-    })
-}
-
 fn await_solution(machine: &Machine, words: &str) {
     wait_until(&format!("{} no longer reports {words:?}", machine.name()), DEADLINE, || {
-        (!problems(machine).concat().contains(words)).then_some(())
+        (!machine.problems().concat().contains(words)).then_some(())
     });
 }
 
 /// Waits for the problem with these words, runs its command, and waits until it is gone. Returns the command.
 fn solve(machine: &Machine, words: &str, shell: &dyn Fn(&str) -> String) -> String {
-    let problem = await_problem(machine, words);
+    let problem = machine.await_problem(words);
     let command = problem.split('`').nth(1).expect("the problem must contain a command");
     shell(command);
     await_solution(machine, words);
@@ -62,13 +52,13 @@ fn open_step_by_step(lab: &Lab, server: &Machine, shell: &dyn Fn(&str) -> String
     server.json(&["route", "advertise", OFFICE]);
     server.json(&["route", "approve", server.name(), OFFICE]);
 
-    await_problem(&laptop, "cannot forward packets to 192.168.9.0/24, because its firewall");
+    laptop.await_problem("cannot forward packets to 192.168.9.0/24, because its firewall");
     assert!(!connects(&laptop, &printer, printer_address, Duration::from_millis(300)));
     // Check this before `connects` opens a listener on the server.
-    assert!(!problems(server).concat().contains("connections from members"), "no server listens");
+    assert!(!server.problems().concat().contains("connections from members"), "no server listens");
     let _server = server.enter(|| TcpListener::bind("0.0.0.0:2222")).expect("the port must be free");
     assert!(!connects(&laptop, server, up.v4.into(), Duration::from_millis(300)));
-    let members = await_problem(server, "connections from members");
+    let members = server.await_problem("connections from members");
     let forwarding = solve(server, "packets forwarded", shell);
     await_solution(&laptop, "cannot forward");
     assert!(connects(&laptop, &printer, printer_address, DEADLINE));
@@ -100,7 +90,7 @@ fn the_printed_commands_open_ufw() {
     // The profile opens the same ports.
     let _open = server.invite(&[]);
     ufw.shell("ufw delete allow 41820/udp && ufw delete allow 41820/tcp");
-    await_problem(&server, "UDP port");
+    server.await_problem("UDP port");
     ufw.shell("ufw allow Hopmesh");
     await_solution(&server, "UDP port");
 }
@@ -115,7 +105,7 @@ fn the_printed_commands_open_firewalld() {
     // The service opens the same ports.
     let _open = server.invite(&[]);
     firewalld.shell("firewall-cmd --remove-port=41820/udp");
-    await_problem(&server, "UDP port");
+    server.await_problem("UDP port");
     firewalld.shell("firewall-cmd --add-service=hopmesh");
     await_solution(&server, "UDP port");
 }
@@ -148,8 +138,8 @@ fn a_client_learns_that_its_exit_has_lost_its_route() {
     wait_until("the user can select the exit", DEADLINE, || {
         (user.hopmesh(&["exit", "use", exit.name()]).code == Some(0)).then_some(())
     });
-    await_problem(&user, "cannot forward traffic to the internet, because it has no route");
-    await_problem(&exit, "no IPv4 route");
+    user.await_problem("cannot forward traffic to the internet, because it has no route");
+    exit.await_problem("no IPv4 route");
     exit.ip(&format!("route add default via {}", exit.router()));
     await_solution(&user, "cannot forward");
 }
@@ -162,7 +152,7 @@ fn a_client_learns_that_its_router_has_lost_its_link() {
         .ip("link add lan0 type veth peer name switch0\nlink set lan0 up\naddr add 192.168.9.1/24 dev lan0");
     router.json(&["route", "advertise", OFFICE]);
     router.json(&["route", "approve", router.name(), OFFICE]);
-    await_problem(&user, "cannot forward packets to 192.168.9.0/24, because it has no route");
+    user.await_problem("cannot forward packets to 192.168.9.0/24, because it has no route");
     router.ip("link set switch0 up");
     await_solution(&user, "cannot forward");
 }

@@ -44,13 +44,6 @@ fn serve_office(lab: &Lab, router: &Machine, member: &Machine, mounts: &str) -> 
     ([printer.underlay4().expect("IPv4").into(), printer.underlay6().expect("IPv6").into()], printer)
 }
 
-/// Waits until a problem contains `words`, and returns all problems.
-fn await_problem(machine: &Machine, words: &str) -> String {
-    wait_until(&format!("status says {words:?}"), DEADLINE, || {
-        Some(machine.status()["problems"].to_string()).filter(|problems| problems.contains(words))
-    })
-}
-
 fn resolves_own_name(machine: &Machine) -> bool {
     let own = machine.status()["node"]["addresses"][0].as_str().expect("an address").to_owned();
     let name = format!("{}.home.internal", machine.name());
@@ -63,7 +56,8 @@ fn read_only_sysctls_disable_only_the_family_whose_value_is_wrong() {
     let [router, member] = ["r", "m"].map(|name| lab.machine(name));
     let _ = router.run(&["sysctl", "-w", "net.ipv4.ip_forward=1"]).ok();
     let ([v4, v6], _printer) = serve_office(&lab, &router, &member, READ_ONLY_SYSCTLS);
-    let problems = await_problem(&router, "--sysctl net.ipv6.conf.all.forwarding=1");
+    router.await_problem("--sysctl net.ipv6.conf.all.forwarding=1");
+    let problems = router.problems().join("\n");
     assert!(!problems.contains("IPv4"), "{problems}");
     member.await_ping(v4, DEADLINE);
 
@@ -80,7 +74,8 @@ fn rejected_rules_disable_only_their_own_features() {
     let [router, member] = ["r", "m"].map(|name| lab.machine(name));
     let mount = nft_rejecting(&router, "ip6 daddr .* masquerade|dport set");
     let ([v4, _], _printer) = serve_office(&lab, &router, &member, &mount);
-    let problems = await_problem(&router, &format!("does not forward to {OFFICE6}"));
+    router.await_problem(&format!("does not forward to {OFFICE6}"));
+    let problems = router.problems().join("\n");
     assert!(problems.contains("port 53") && !problems.contains(OFFICE), "{problems}");
     member.await_ping(v4, DEADLINE);
     assert!(resolves_own_name(&router));
@@ -96,7 +91,7 @@ fn a_router_without_nat_lets_no_neighbour_into_the_mesh() {
     let _ = router.run(&["sysctl", "-w", "net.ipv4.ip_forward=1"]).ok();
     let mount = nft_rejecting(&router, "type nat|ct state");
     let (_, printer) = serve_office(&lab, &router, &member, &mount);
-    await_problem(&router, &format!("does not forward to {OFFICE}"));
+    router.await_problem(&format!("does not forward to {OFFICE}"));
     let target = member.status()["node"]["addresses"][0].as_str().expect("an address").to_owned();
     let inside = router.run(&["sh", "-c", "ip -4 -o addr show eth1 | grep -o '192[0-9.]*' | head -1"]).ok();
     printer.ip(&format!("route add {target} via {}", inside.trim()));
@@ -115,7 +110,7 @@ fn the_dns_server_moves_to_port_53_when_its_redirects_cannot_be_restored() {
         |script: &str| a.run(&["nsenter", "-m", "-t", &a.pid().to_string(), "sh", "-c", script]).ok();
     inside("mount --bind /dev/null /usr/sbin/nft");
     let _ = a.run(&["nft", "flush", "ruleset"]).ok();
-    await_problem(&a, "install nftables");
+    a.await_problem("install nftables");
     wait_until("names resolve", DEADLINE, || resolves_own_name(&a).then_some(()));
     inside("umount /usr/sbin/nft");
     wait_until("the rules return", DEADLINE, || {
@@ -134,7 +129,7 @@ fn the_kill_switch_holds_without_nftables_and_its_owner_can_open_it() {
     // A damaged choice of an exit closes the kill switch.
     fs::write(a.state_dir().join("exit.state"), "damaged").unwrap();
     a.adopt(a.launch(&without_nftables(), &["up"], None));
-    await_problem(&a, "block traffic outside the exit");
+    a.await_problem("block traffic outside the exit");
     assert!(!has_route());
     a.json(&["exit", "use", "none"]);
     assert!(has_route());
@@ -154,7 +149,7 @@ fn members_are_reachable_from_a_sandbox_without_routing_rules_marks_ipv6_and_off
     b.adopt(b.launch(&["env", &preload], &["join", &a.invite(&[]), "--node-name", "b"], None));
     b.await_ping(up.v4.into(), DEADLINE);
     hashed_transfer(&b, &a, up.v4.into(), 300_000);
-    await_problem(&b, "policy routing");
+    b.await_problem("policy routing");
     assert!(resolves_own_name(&b));
     wait_until("the exit is known", DEADLINE, || b.json(&["exit", "list"])["exits"].get(0).map(drop));
     b.refused(&["exit", "use", "a"], &["SO_MARK"]);

@@ -49,15 +49,6 @@ fn create_certificate(machine: &Machine) {
     let _output = machine.run(&words).ok();
 }
 
-/// Waits for a problem that contains `words`.
-fn await_problem(machine: &Machine, words: &str) -> String {
-    wait_until(&format!("status mentions {words}"), CONNECTED, || {
-        let status = machine.status();
-        let mut problems = status["problems"].as_array()?.iter().filter_map(|problem| problem.as_str());
-        problems.find(|problem| problem.contains(words)).map(str::to_owned)
-    })
-}
-
 fn web_members(machine: &Machine) -> String {
     machine.json(&["netcheck"])["web_access"]["members"].to_string()
 }
@@ -110,7 +101,7 @@ fn nginx_forwards_streams_with_the_snippet_that_status_prints() {
     let url = format!("wss://{}/vpn", address(&server));
     server.configure(&format!("[stream]\nurl = '{url}'\n"));
     let up = server.up();
-    let problem = await_problem(&server, "`stream.listen = 41820`");
+    let problem = server.await_problem("`stream.listen = 41820`");
 
     drop(without_snippet);
     let _nginx = nginx(problem.rsplit('`').nth(1).unwrap());
@@ -153,7 +144,7 @@ fn a_proxy_with_a_password_resolves_the_name_of_a_member_behind_caddy() {
     desk.ip(&format!("route add unreachable {}", address(&server)));
     desk.configure(&format!("[stream]\nproxy = '{}'\n[log]\nlevel = 'debug'\n", url("wrong-sesame")));
     desk.up();
-    await_problem(&desk, "the proxy requires a valid user and password");
+    desk.await_problem("the proxy requires a valid user and password");
     let status = desk.status().to_string();
     desk.configure(&format!("[stream]\nproxy = '{}'\n[log]\nlevel = 'debug'\n", url("open-sesame")));
     desk.json(&["reload"]);

@@ -11,19 +11,20 @@ pub(super) const DIST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/di
 const COPY_RPM: &str = r#"libraries=$(ldd /usr/bin/rpm | grep -o '/[^ ]*' | sed 's,^/lib,/usr/lib,')
 tar -chP /usr/bin/rpm /usr/lib/rpm $libraries | tar -x --skip-old-files -C "$0""#;
 
-fn shell(machine: &Machine, line: &str) -> String {
-    machine.run(&["sh", "-ec", &format!("cd {DIST}; {line}")]).ok()
+/// Runs a line of shell in the folder of the release.
+fn in_release(machine: &Machine, line: &str) -> String {
+    machine.shell(&format!("cd {DIST}; {line}"))
 }
 
 /// The file of the release that matches a pattern of the shell.
 fn file(machine: &Machine, pattern: &str) -> PathBuf {
-    Path::new(DIST).join(shell(machine, &format!("ls {pattern}")).trim())
+    Path::new(DIST).join(in_release(machine, &format!("ls {pattern}")).trim())
 }
 
 /// Unpacks the archive of an architecture, and returns the paths of `hopmesh` and `hopmeshd`.
 pub(super) fn programs(machine: &Machine, architecture: &str) -> [PathBuf; 2] {
     let folder = machine.folder().display();
-    shell(
+    in_release(
         machine,
         &format!("tar -xf hopmesh-*-linux-{architecture}.tar.gz --strip-components=1 -C {folder}"),
     );
@@ -44,9 +45,9 @@ pub(super) fn found_with_service(founder: &Machine) -> Process {
 fn the_signed_checksums_cover_all_files() {
     let lab = Lab::new();
     let machine = lab.machine("m");
-    shell(&machine, "gpgv --keyring ./hopmesh.gpg SHA256SUMS.asc SHA256SUMS");
-    let checked = shell(&machine, "sha256sum --check SHA256SUMS").replace(": OK", "");
-    assert_eq!(checked, shell(&machine, "LC_ALL=C ls --ignore='SHA256SUMS*'"));
+    in_release(&machine, "gpgv --keyring ./hopmesh.gpg SHA256SUMS.asc SHA256SUMS");
+    let checked = in_release(&machine, "sha256sum --check SHA256SUMS").replace(": OK", "");
+    assert_eq!(checked, in_release(&machine, "LC_ALL=C ls --ignore='SHA256SUMS*'"));
     for (kind, count) in [
         (".deb", 3 * package::all().len()),
         (".rpm", 3),
@@ -89,7 +90,7 @@ fn archives_and_packages_contain_the_licences_of_their_libraries() {
         ("unzip -p *.zip '*/LICENSE-LIBRARIES'", "==== mingw"),
         ("unzip -p *.whl '*/LICENSE-LIBRARIES'", " pyo3-"),
     ] {
-        let text = shell(&machine, extract);
+        let text = in_release(&machine, extract);
         assert!(
             text.contains(library) && text.contains("Cloudflare"),
             "{extract} lacks {library}, or boringtun's copyright"
@@ -107,23 +108,23 @@ fn each_architecture_has_the_same_static_programs_in_all_formats() {
         ("armv7", "armhf", "armv7hl", "ARM"),
     ] {
         assert_eq!(
-            shell(&machine, &format!("dpkg-deb --field hopmesh_*_{debian}.deb Architecture")).trim(),
+            in_release(&machine, &format!("dpkg-deb --field hopmesh_*_{debian}.deb Architecture")).trim(),
             debian
         );
         assert_eq!(
-            shell(&machine, &format!("rpm --query --queryformat '%{{ARCH}}' --package *.{rpm}.rpm")),
+            in_release(&machine, &format!("rpm --query --queryformat '%{{ARCH}}' --package *.{rpm}.rpm")),
             rpm
         );
-        let in_rpm = shell(&machine, &format!("rpm --query --dump --package *.{rpm}.rpm"));
+        let in_rpm = in_release(&machine, &format!("rpm --query --dump --package *.{rpm}.rpm"));
         for program in programs(&machine, name) {
             let path = program.display();
-            let headers = shell(&machine, &format!("readelf --file-header --program-headers {path}"));
+            let headers = in_release(&machine, &format!("readelf --file-header --program-headers {path}"));
             assert!(headers.contains(&format!("{processor}\n")) && !headers.contains("INTERP"), "{headers}");
             let extract = format!(
                 "dpkg-deb --fsys-tarfile hopmesh_*_{debian}.deb | tar -xO ./usr/bin/$(basename {path})"
             );
-            shell(&machine, &format!("{extract} | cmp - {path}"));
-            assert!(in_rpm.contains(&shell(&machine, &format!("sha256sum {path}"))[..64]), "{in_rpm}");
+            in_release(&machine, &format!("{extract} | cmp - {path}"));
+            assert!(in_rpm.contains(&in_release(&machine, &format!("sha256sum {path}"))[..64]), "{in_rpm}");
         }
     }
 }

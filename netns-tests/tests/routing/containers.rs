@@ -48,13 +48,9 @@ const ANY_NAME: &str = "203.0.113.7";
 /// Timeout for one attempt to connect.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-fn shell(machine: &Machine, line: &str) -> String {
-    machine.run(&["sh", "-ec", line]).ok()
-}
-
 /// Sets up Docker's network with two containers. The first is [`WEB`].
 fn docker(host: &Machine) -> [Machine; 2] {
-    shell(host, DOCKER);
+    host.shell(DOCKER);
     [2, 3].map(|number| {
         let container = host.container(&format!("c{number}"));
         let namespace = container.namespace();
@@ -87,7 +83,7 @@ fn client_of(listener: &TcpListener) -> IpAddr {
 }
 
 fn await_rule(machine: &Machine, rule: &str) {
-    wait_until(rule, DEADLINE, || shell(machine, "nft list ruleset").contains(rule).then_some(()));
+    wait_until(rule, DEADLINE, || machine.shell("nft list ruleset").contains(rule).then_some(()));
 }
 
 fn become_router(founder: &Machine) {
@@ -140,14 +136,14 @@ fn a_router_and_an_exit_keep_their_containers_and_keep_neighbours_out() {
     containers_work();
 
     // Docker's policy drops the traffic of the subnet until the owner allows it.
-    shell(&host, "for side in -i -o; do iptables -I DOCKER-USER $side hm-home -j ACCEPT; done");
+    host.shell("for side in -i -o; do iptables -I DOCKER-USER $side hm-home -j ACCEPT; done");
     member.must_ping(printer.underlay4().expect("IPv4").into());
     printer.ip(&format!("route add {own} via {inside}\nroute add {peer} via {inside}"));
     must_connect(&printer, inside, 9000);
     assert!(!connects(&printer, own, 9000), "a neighbour must not reach the mesh address");
     assert!(!connects(&printer, peer, 9000), "a neighbour must not reach a member");
     // NetworkManager shares a connection with such a rule.
-    shell(&host, "iptables -t nat -A POSTROUTING -s 192.168.9.0/24 ! -d 192.168.9.0/24 -j MASQUERADE");
+    host.shell("iptables -t nat -A POSTROUTING -s 192.168.9.0/24 ! -d 192.168.9.0/24 -j MASQUERADE");
     assert!(!connects(&printer, peer, 9000), "a neighbour must not pose as the router");
 }
 
@@ -182,7 +178,7 @@ fn containers_use_the_exit_of_their_host_and_never_leak() {
     let (Up { v4: peer, .. }, _resolver) = up_with_resolver(&exit, &site);
     exit.json(&["exit", "offer"]);
     let own = host.join(&exit.invite(&[])).v4;
-    shell(&host, "sysctl -qw net.ipv4.conf.all.rp_filter=1");
+    host.shell("sysctl -qw net.ipv4.conf.all.rp_filter=1");
     wait_until("the offer is known", DEADLINE, || {
         host.hopmesh(&["exit", "use", "e"]).code.filter(|code| *code == 0)
     });
@@ -204,7 +200,7 @@ fn containers_use_the_exit_of_their_host_and_never_leak() {
     must_connect(&host, WEB, 80);
     must_connect(&other, WEB, 80);
     assert!(!connects(&web, public, 80), "nothing may leak while the node is stopped");
-    shell(&host, "while ip rule del pref 30001 2>/dev/null; do :; done");
+    host.shell("while ip rule del pref 30001 2>/dev/null; do :; done");
     assert!(!connects(&web, public, 80), "the nftables rules alone must prevent leaks");
 }
 
@@ -213,7 +209,7 @@ fn kube_proxy_does_not_masquerade_the_datagrams_of_the_mesh() {
     let lab = Lab::new();
     let [host, neighbour] = ["h", "n"].map(|name| lab.machine(name));
     let rule = "iptables -t nat -A POSTROUTING -m mark --mark 0x4000/0x4000 -j MASQUERADE --random-fully";
-    shell(&host, rule);
+    host.shell(rule);
     host.up();
     await_rule(&host, "astray");
     let receiver = neighbour.enter(|| UdpSocket::bind("0.0.0.0:9").unwrap());
@@ -261,7 +257,7 @@ fn podman_works_if_it_starts_after_the_node_has_turned_on_forwarding() {
     let beyond = member.underlay4().expect("IPv4");
     printer.ip(&format!("route add {beyond} via {inside}"));
     let _server = listen(&member, 9000);
-    shell(&host, "iptables -t nat -A POSTROUTING -s 192.168.9.0/24 -o eth0 -j MASQUERADE");
+    host.shell("iptables -t nat -A POSTROUTING -s 192.168.9.0/24 -o eth0 -j MASQUERADE");
     assert!(!connects(&printer, beyond, 9000), "the machine must not become a router for its neighbours");
 
     host.stop();
@@ -272,9 +268,9 @@ fn podman_works_if_it_starts_after_the_node_has_turned_on_forwarding() {
     assert!(!connects(&printer, beyond, 9000), "a restart must not forget who has turned on forwarding");
 
     host.stop();
-    shell(&host, "sysctl -qw net.ipv4.ip_forward=0");
+    host.shell("sysctl -qw net.ipv4.ip_forward=0");
     host.up();
     await_rule(&host, "192.168.9.0/24 masquerade");
     host.stop();
-    assert_eq!(shell(&host, "sysctl -n net.ipv4.ip_forward").trim(), "0", "the owner's setting must return");
+    assert_eq!(host.shell("sysctl -n net.ipv4.ip_forward").trim(), "0", "the owner's setting must return");
 }

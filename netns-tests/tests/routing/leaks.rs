@@ -15,20 +15,16 @@ fn sends(machine: &Machine, to: impl Into<SocketAddr>) -> bool {
     })
 }
 
-fn shell(machine: &Machine, line: &str) -> String {
-    machine.run(&["sh", "-ec", line]).ok()
-}
-
 /// Removes everything that a reboot would remove.
 fn reboot(machine: &Machine) {
     machine.kill();
     machine.json(&["restore-host"]);
-    shell(machine, "nft flush ruleset");
+    machine.shell("nft flush ruleset");
     remove_blocking_routes(machine);
 }
 
 fn remove_blocking_routes(machine: &Machine) {
-    shell(machine, "for f in -4 -6; do while ip $f rule del pref 30001 2>/dev/null; do :; done; done");
+    machine.shell("for f in -4 -6; do while ip $f rule del pref 30001 2>/dev/null; do :; done; done");
 }
 
 fn use_exit(user: &Machine, words: &[&str]) {
@@ -47,25 +43,25 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     let printer = IpAddr::from([192, 168, 5, 9]);
     let leaks = || site.underlay().into_iter().filter(|ip| sends(&user, (*ip, 9))).count();
     assert_eq!(leaks(), 2);
-    let rules = shell(&user, "ip rule; ip -6 rule");
+    let rules = user.shell("ip rule; ip -6 rule");
     let peer = exit.up();
     exit.json(&["exit", "offer"]);
     user.join(&exit.invite(&[]));
 
     // The kernel makes this check for ARP requests. If it fails, the router can no longer reach this machine.
-    shell(&user, "echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter");
-    let router = shell(&user, "ip route show default | cut -d ' ' -f 3");
+    user.shell("echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter");
+    let router = user.shell("ip route show default | cut -d ' ' -f 3");
     let arp = format!("ip route get {} from {} iif eth0", user.underlay4().unwrap(), router.trim());
     use_exit(&user, &["e", "--allow-lan"]);
-    shell(&user, &arp);
+    user.shell(&arp);
     user.kill();
-    shell(&user, &arp);
-    shell(&user, "nft flush ruleset");
+    user.shell(&arp);
+    user.shell("nft flush ruleset");
     assert_eq!(leaks(), 0, "nothing may leak after a crash and a flush");
     assert!(sends(&user, (printer, 631)) && !sends(&user, (printer, 53)));
     user.up();
     user.stop();
-    shell(&user, "nft flush ruleset");
+    user.shell("nft flush ruleset");
     assert_eq!(leaks(), 0, "nothing may leak after a stop and a flush");
     // A DHCP client must still be able to set a route.
     user.ip("route add 198.18.0.0/24 via 192.168.5.1\nroute del 198.18.0.0/24");
@@ -99,7 +95,7 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     assert_eq!(leaks(), 0, "nothing may leak before the node starts");
     user.json(&["exit", "use", "none"]);
     assert_eq!((leaks(), file.exists()), (2, false));
-    assert_eq!(shell(&user, "ip rule; ip -6 rule; nft list ruleset"), rules);
+    assert_eq!(user.shell("ip rule; ip -6 rule; nft list ruleset"), rules);
 }
 
 #[test]
@@ -134,7 +130,7 @@ fn exit_use_cuts_an_incoming_connection_only_when_forced() {
 
 /// The configurations of a provider and of its client, which sends everything through the tunnel.
 fn other_vpn(provider: &Machine) -> [String; 2] {
-    let keys = || shell(provider, "key=$(wg genkey); echo $key; echo $key | wg pubkey");
+    let keys = || provider.shell("key=$(wg genkey); echo $key; echo $key | wg pubkey");
     let server = keys();
     let client = keys();
     let [server, client] =
@@ -177,9 +173,7 @@ fn a_full_tunnel_of_another_vpn_takes_neither_members_nor_subnets() {
     works();
     let [server, client] = other_vpn(&provider);
     let _server = Guest::up(&provider, &server);
-    shell(
-        &provider,
-        "echo 1 >/proc/sys/net/ipv4/ip_forward; nft 'add table ip nat; \
+    provider.shell("echo 1 >/proc/sys/net/ipv4/ip_forward; nft 'add table ip nat; \
         add chain ip nat out { type nat hook postrouting priority srcnat; }; add rule ip nat out ip saddr 100.99.0.2 masquerade'",
     );
 
@@ -216,7 +210,7 @@ fn the_nodes_rule_keeps_priority_over_a_vpn_that_reconnects_often() {
     a.up();
     let await_rule = |start: &str| {
         wait_until(start, DEADLINE, || {
-            shell(&a, "ip rule").lines().nth(1).filter(|rule| rule.starts_with(start)).map(drop)
+            a.shell("ip rule").lines().nth(1).filter(|rule| rule.starts_with(start)).map(drop)
         });
     };
     for _ in 0..6 {
@@ -233,7 +227,7 @@ fn no_user_can_take_the_redirected_dns_port_of_a_killed_node() {
     let a = lab.machine("a");
     a.up();
     a.kill();
-    let rules = shell(&a, "nft list ruleset");
+    let rules = a.shell("nft list ruleset");
     let ports: Vec<&str> = rules.lines().filter_map(|line| Some(line.split_once("dport set ")?.1)).collect();
     assert!(!ports.is_empty(), "{rules}");
     for port in ports {

@@ -4,7 +4,7 @@
 use hub_netns_tests::Hub;
 use netns_tests::{AddOn, DEADLINE, Lab, Machine, wait_until};
 
-use super::mosquitto::{payloads, shell, subscribe};
+use super::mosquitto::{payloads, subscribe};
 
 #[test]
 fn an_outage_with_a_restart_and_a_crash_loses_no_acknowledged_message() {
@@ -12,14 +12,14 @@ fn an_outage_with_a_restart_and_a_crash_loses_no_acknowledged_message() {
     let (a, _, b, _) = lab.pair();
     let [mut hub, _other] = Hub::linked([&a, &b]);
     let session = "mosquitto_sub -c -i logger -q 2 -t meter";
-    shell(&b, &format!("{session} -E"));
+    b.shell(&format!("{session} -E"));
     b.unplug();
-    shell(&a, "seq 20 | mosquitto_pub -t meter -q 2 -l");
+    a.shell("seq 20 | mosquitto_pub -t meter -q 2 -l");
     hub.restart_gracefully();
-    shell(&a, "seq 21 40 | mosquitto_pub -t meter -q 2 -l");
+    a.shell("seq 21 40 | mosquitto_pub -t meter -q 2 -l");
     hub.restart();
     b.plug();
-    assert_eq!(shell(&b, &format!("exec {session} -C 40")), shell(&b, "seq 40"));
+    assert_eq!(b.shell(&format!("exec {session} -C 40")), b.shell("seq 40"));
 }
 
 #[test]
@@ -27,17 +27,15 @@ fn a_retained_value_outlives_its_machine_and_a_will_follows_its_hubs_return() {
     let lab = Lab::new();
     let (server, _, laptop, _) = lab.pair();
     let [mut hub, mut other] = Hub::linked([&server, &laptop]);
-    shell(
-        &server,
-        "mosquitto_pub -r -q 1 -t house/door -m unlock; mosquitto_pub -r -q 1 -t house/old -m config",
-    );
+    server
+        .shell("mosquitto_pub -r -q 1 -t house/door -m unlock; mosquitto_pub -r -q 1 -t house/old -m config");
     let await_retained = |hub: &Hub, count: u64| {
         wait_until("the copies have arrived", DEADLINE, || {
             (hub.status()["topics"]["retained"] == count).then_some(())
         });
     };
     await_retained(&other, 2);
-    shell(&laptop, "mosquitto_pub -r -q 1 -t house/door -m lock; mosquitto_pub -r -q 1 -t house/old -n");
+    laptop.shell("mosquitto_pub -r -q 1 -t house/door -m lock; mosquitto_pub -r -q 1 -t house/old -n");
     await_retained(&hub, 1);
     // The SUBACK at the server follows the laptop's messages, and thus the server's commit.
     drop(subscribe(&server, "-t barrier"));
@@ -45,14 +43,14 @@ fn a_retained_value_outlives_its_machine_and_a_will_follows_its_hubs_return() {
     hub.restart();
     assert_eq!(payloads(subscribe(&server, "-t 'house/#' -C 1")), ["lock"]);
 
-    shell(&server, "mosquitto_sub -c -i watcher -q 1 -t sensor -E");
+    server.shell("mosquitto_sub -c -i watcher -q 1 -t sensor -E");
     other.restart();
     other.await_links(1);
     let sensor = subscribe(&laptop, "-t none --will-topic sensor --will-payload gone");
     other.kill();
     drop(sensor);
     other.restart();
-    assert_eq!(shell(&server, "exec mosquitto_sub -c -i watcher -q 1 -t sensor -C 1"), "gone\n");
+    assert_eq!(server.shell("exec mosquitto_sub -c -i watcher -q 1 -t sensor -C 1"), "gone\n");
 }
 
 #[test]
@@ -61,7 +59,7 @@ fn a_message_is_not_acknowledged_if_the_disk_fails() {
     let a = lab.machine("a");
     a.up();
     let hub = AddOn::start(&a, &[], &["hub", "run"]);
-    shell(&a, "mosquitto_sub -c -i logger -q 1 -t meter -E; mosquitto_pub -q 1 -t meter -m stored");
+    a.shell("mosquitto_sub -c -i logger -q 1 -t meter -E; mosquitto_pub -q 1 -t meter -m stored");
     let pid = hub.process.pid().to_string();
     let faults =
         a.start(&["strace", "-f", "-e", "trace=fdatasync", "-e", "inject=fdatasync:error=EIO", "-p", &pid]);
@@ -73,7 +71,7 @@ fn a_message_is_not_acknowledged_if_the_disk_fails() {
     drop(faults.done(DEADLINE));
 
     let _hub = Hub::start(&a);
-    assert_eq!(shell(&a, "exec mosquitto_sub -c -i logger -q 1 -t meter -C 1"), "stored\n");
+    assert_eq!(a.shell("exec mosquitto_sub -c -i logger -q 1 -t meter -C 1"), "stored\n");
 }
 
 /// Starts a node and a hub with a disk of this size. The topics `bulk` and `other` each get an absent subscriber.
@@ -84,8 +82,8 @@ fn start_on_disk(machine: &Machine, mebibytes: u32) -> AddOn<'_> {
         r#"mkdir -p "$2/hub" && mount -t tmpfs -o size=8m,mode=700 none "$2/hub" && exec "$0" "$@""#;
     let hub = AddOn::start(machine, &["unshare", "--mount", "sh", "-c", MOUNT], &["hub", "run"]);
     let resize = format!("mount -o remount,size={mebibytes}m {}/hub", machine.state_dir().display());
-    shell(machine, &format!("nsenter --mount --target {} {resize}", hub.process.pid()));
-    shell(machine, "for topic in bulk other; do mosquitto_sub -c -i $topic -q 1 -t $topic -E; done");
+    machine.shell(&format!("nsenter --mount --target {} {resize}", hub.process.pid()));
+    machine.shell("for topic in bulk other; do mosquitto_sub -c -i $topic -q 1 -t $topic -E; done");
     hub
 }
 
@@ -97,7 +95,7 @@ fn statistic(machine: &Machine, name: &str) -> u64 {
 fn publish(machine: &Machine, topic: &str, count: u64) -> u64 {
     let dropped = || statistic(machine, "dropped_disk_limit");
     let before = dropped();
-    shell(machine, &format!("head -c 17000 /dev/zero | mosquitto_pub -t {topic} -q 1 -s --repeat {count}"));
+    machine.shell(&format!("head -c 17000 /dev/zero | mosquitto_pub -t {topic} -q 1 -s --repeat {count}"));
     count - (dropped() - before)
 }
 

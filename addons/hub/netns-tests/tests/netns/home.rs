@@ -7,7 +7,7 @@ use hub_netns_tests::Hub;
 use netns_tests::{DEADLINE, Lab, Machine, wait_until};
 use serde_json::{Value, json};
 
-use super::mosquitto::{payloads, python, shell, subscribe};
+use super::mosquitto::{payloads, python, subscribe};
 
 /// The private address of the hub's machine.
 const HOST: &str = "192.168.9.1";
@@ -27,7 +27,7 @@ fn device(lab: &Lab, name: &str, hub: &Machine) -> Machine {
 
 /// Publishes a reading to the hub's LAN address, and returns the client's errors.
 fn publish(device: &Machine, options: &str) -> String {
-    shell(device, &format!("mosquitto_pub -h {HOST} -q 1 -m 17 {options} 2>&1 || true"))
+    device.shell(&format!("mosquitto_pub -h {HOST} -q 1 -m 17 {options} 2>&1 || true"))
 }
 
 fn await_problem(hub: &Hub, words: &str) {
@@ -70,7 +70,7 @@ fn a_device_needs_its_password_and_stays_within_its_topics() {
     assert_eq!(payloads(subscriber), ["tele/plug/31", "tele/plug/311", "tele/plug/5"]);
 
     let listening = subscribe(&plug, &format!("-h {HOST} {login} -c -i plug -q 1 -t '#'"));
-    shell(&b, "mosquitto_pub -q 1 -t door/code -m secret; mosquitto_pub -q 1 -t cmnd/plug/power -m on");
+    b.shell("mosquitto_pub -q 1 -t door/code -m secret; mosquitto_pub -q 1 -t cmnd/plug/power -m on");
     assert!(listening.wait_stdout(DEADLINE, |text| text.find("> on")).is_some());
     assert!(!listening.stdout().contains("secret"));
     a.json(&["hub", "device", "remove", "plug"]);
@@ -118,10 +118,10 @@ fn a_mosquitto_bridge_with_default_settings_has_no_echoes() {
     });
     let local = subscribe(&a, "-p 1884 -t 'lamp/#' -q 1 -C 2");
     let remote = subscribe(&b, "-t lamp/toggle -q 1 -C 1");
-    shell(&a, "mosquitto_pub -p 1884 -q 1 -t lamp/toggle -m press");
+    a.shell("mosquitto_pub -p 1884 -q 1 -t lamp/toggle -m press");
     assert_eq!(payloads(remote), ["press"]);
     // An echo would arrive before this message.
-    shell(&b, "mosquitto_pub -r -q 1 -t lamp/state -m on");
+    b.shell("mosquitto_pub -r -q 1 -t lamp/state -m on");
     assert_eq!(payloads(local), ["press", "on"]);
     assert_eq!(payloads(subscribe(&a, "-p 1884 -t lamp/state -C 1")), ["on"]);
     assert_eq!(hubs[0].status()["problems"], json!([]));
@@ -145,9 +145,9 @@ fn a_large_message_crosses_or_is_refused_with_the_reason() {
     let hubs = [Hub::start(&a), Hub::start_with(&b, &["--size-limit", "1M"])];
     hubs.iter().for_each(|hub| hub.await_links(1));
     let publish = "head -c 1200000 /dev/zero | mosquitto_pub -i zigbee -r -q 1 -t devices -s";
-    shell(&a, publish);
+    a.shell(publish);
     assert_eq!(payloads(subscribe(&b, "-t devices -F '> %l' -C 1")), ["1200000"]);
-    shell(&b, &format!("! ({publish})"));
+    b.shell(&format!("! ({publish})"));
     await_problem(&hubs[1], "larger than the size limit of 1048576 bytes; raise HOPMESH_HUB_SIZE_LIMIT");
     assert_eq!(payloads(subscribe(&b, "-t '$SYS/broker/retained messages/count' -C 1")), ["1"]);
 }

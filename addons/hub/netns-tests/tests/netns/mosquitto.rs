@@ -4,12 +4,8 @@ use netns_tests::{DEADLINE, Machine, Process};
 
 pub(super) const CLIENTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clients");
 
-pub(super) fn shell(machine: &Machine, line: &str) -> String {
-    machine.start(&["sh", "-ec", line]).done(6 * DEADLINE).ok()
-}
-
 pub(super) fn python(machine: &Machine, script: &str) {
-    shell(machine, &format!("exec /usr/bin/python3 -B '{CLIENTS}'/{script}"));
+    machine.shell(&format!("exec /usr/bin/python3 -B '{CLIENTS}'/{script}"));
 }
 
 /// Starts `mosquitto_sub` and waits for its SUBACK.

@@ -7,7 +7,7 @@ use hub_netns_tests::Hub;
 use netns_tests::{DEADLINE, Lab, Machine, wait_until};
 use rustix::process::Signal;
 
-use super::mosquitto::{CLIENTS, payloads, python, shell, subscribe};
+use super::mosquitto::{CLIENTS, payloads, python, subscribe};
 
 /// Denies everything but these rules, and waits until `other` has them.
 fn allow(admin: &Machine, other: &Machine, rules: &[(&str, &[&str])]) {
@@ -28,15 +28,14 @@ fn mosquitto_and_mqtt_js_reach_another_machine() {
     let _hubs = Hub::linked([&a, &b]);
     for (from, to) in [("311", "5"), ("5", "311")] {
         let subscriber = subscribe(&b, &format!("-V {to} -t garden/+ -q 2 -C 3"));
-        shell(
-            &a,
-            &format!("for q in 0 1 2; do mosquitto_pub -V {from} -t garden/temperature -q $q -m 21.5; done"),
-        );
+        a.shell(&format!(
+            "for q in 0 1 2; do mosquitto_pub -V {from} -t garden/temperature -q $q -m 21.5; done"
+        ));
         assert_eq!(payloads(subscriber), ["21.5"; 3]);
     }
     let urls = format!("ws://127.0.0.1:8083/mqtt ws://{}:8083/mqtt", up.v4);
     assert_eq!(
-        shell(&a, &format!("NODE_PATH={modules:?} exec node '{CLIENTS}/mqtt.cjs' {urls}")).trim(),
+        a.shell(&format!("NODE_PATH={modules:?} exec node '{CLIENTS}/mqtt.cjs' {urls}")).trim(),
         "done"
     );
 }
@@ -68,16 +67,16 @@ fn a_partition_loses_no_qos_1_message_and_retained_messages_converge() {
     let (a, _, b, _) = lab.pair();
     let [hub, mut other] = Hub::linked([&a, &b]);
     let session = "mosquitto_sub -c -i logger -q 1 -t log";
-    shell(&b, &format!("{session} -E"));
+    b.shell(&format!("{session} -E"));
     b.unplug();
-    shell(&a, "seq 100 | mosquitto_pub -t log -q 1 -l");
+    a.shell("seq 100 | mosquitto_pub -t log -q 1 -l");
     for (machine, topic, value) in [(&a, "x", "old"), (&b, "x", "new"), (&b, "y", "old"), (&a, "y", "new")] {
-        shell(machine, &format!("mosquitto_pub -r -q 1 -t state/{topic} -m {value}"));
+        machine.shell(&format!("mosquitto_pub -r -q 1 -t state/{topic} -m {value}"));
     }
     // The restart ends the TCP connection, so the hub itself has to resend.
     other.restart();
     b.plug();
-    assert_eq!(shell(&b, &format!("exec {session} -C 100")), shell(&b, "seq 100"));
+    assert_eq!(b.shell(&format!("exec {session} -C 100")), b.shell("seq 100"));
     hub.await_links(1);
     for machine in [&a, &b] {
         let has_converged = || payloads(subscribe(machine, "-t state/+ -C 2")) == ["new"; 2];
@@ -95,7 +94,7 @@ fn a_stopped_subscriber_affects_nobody_else() {
     // Each round fits into a queue, so that a busy machine cannot make the other subscriber lose messages.
     for _ in 0..3 {
         let other = subscribe(&b, "-t bulk -q 1 -C 100 -F '> %l'");
-        shell(&a, "head -c 50000 /dev/zero | mosquitto_pub -t bulk -q 1 -s --repeat 100");
+        a.shell("head -c 50000 /dev/zero | mosquitto_pub -t bulk -q 1 -s --repeat 100");
         assert_eq!(payloads(other), ["50000"; 100]);
     }
     let topics = &hub.status()["topics"];
@@ -110,15 +109,15 @@ fn the_policy_decides_who_publishes_and_subscribes() {
     let _hubs = Hub::linked([&a, &b]);
     let subscriber = subscribe(&b, "-t '#' -q 1 -C 1");
     allow(&a, &b, &[("node:a uid/0", &["topic:#"]), ("node:b", &["subscribe:garden/#"])]);
-    let is_denied = |machine, user| {
+    let is_denied = |machine: &Machine, user| {
         let line = format!("setpriv --reuid {user} mosquitto_pub -V 5 -q 1 -t '$probe' -m x 2>&1");
-        shell(machine, &line).contains("Not authorized")
+        machine.shell(&line).contains("Not authorized")
     };
     wait_until("both hubs apply the policy", DEADLINE, || {
         (is_denied(&a, 1000) && is_denied(&b, 0)).then_some(())
     });
-    assert!(shell(&b, "mosquitto_sub -t door/code 2>&1").contains("denied"));
-    shell(&b, "mosquitto_pub -q 1 -t garden/t -m forged");
-    shell(&a, "mosquitto_pub -q 1 -t door/code -m secret; mosquitto_pub -q 1 -t garden/t -m 21.5");
+    assert!(b.shell("mosquitto_sub -t door/code 2>&1").contains("denied"));
+    b.shell("mosquitto_pub -q 1 -t garden/t -m forged");
+    a.shell("mosquitto_pub -q 1 -t door/code -m secret; mosquitto_pub -q 1 -t garden/t -m 21.5");
     assert_eq!(payloads(subscriber), ["21.5"]);
 }
