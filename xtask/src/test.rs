@@ -44,7 +44,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
     let mut selection = Selection::parse(names, parts.next().unwrap_or_default())?;
     let mut summary = Summary::default();
     let root = match selection.needs_root().then(|| Privilege::find("testing in network namespaces")) {
-        Some(Err(failure)) if names.is_empty() => {
+        Some(Err(failure)) if selection.is_default => {
             summary.skip("the group `netns`", &failure.to_string());
             selection.groups.retain(|group| *group != Group::Netns);
             None
@@ -178,11 +178,12 @@ fn unit(selection: &Selection<'_>, nextest: &Nextest<'_>, filter: &str, summary:
 fn compute(selection: &Selection<'_>, nextest: &Nextest<'_>) -> Summary {
     let mut summary = Summary::default();
     if let Some(filter) = selection.filter(Group::Sim) {
-        let mut sim = nextest.command("sim", Some(&filter), None);
-        // Not every add-on has a simulator.
-        if !selection.has(Group::Sim) && selection.filters.is_empty() {
-            sim.arg("--no-tests=pass");
-        }
+        let sim = if selection.has(Group::Sim) {
+            nextest.command("sim", Some(&filter), None)
+        } else {
+            // Not every add-on has a simulator.
+            nextest.optional("sim", Some(&filter), None)
+        };
         summary.nextest("sim", when_idle(&sim));
     }
     summary.merge(lint(selection));

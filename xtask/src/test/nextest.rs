@@ -27,6 +27,20 @@ pub(super) fn build() -> Result<(), Failure> {
         .map_err(|_| Failure::Failed("cannot build the tests".into()))
 }
 
+/// Whether the tests that `cargo test` ignores run too.
+#[derive(Clone, Copy)]
+enum Ignored {
+    Run,
+    Skip,
+}
+
+/// The result of a run that selects no test.
+#[derive(Clone, Copy)]
+enum IfEmpty {
+    Fail,
+    Pass,
+}
+
 /// Runs the tests of a finished build.
 pub(super) struct Nextest<'a> {
     folder: PathBuf,
@@ -54,7 +68,12 @@ impl<'a> Nextest<'a> {
     /// Creates the command that runs a profile of `.config/nextest.toml`. `filter` selects some of its tests. With
     /// `root`, they run as root.
     pub(super) fn command(&self, profile: &str, filter: Option<&str>, root: Option<Privilege>) -> Command {
-        self.create("--run-ignored=all", profile, filter, root)
+        self.create(profile, filter, root, Ignored::Run, IfEmpty::Fail)
+    }
+
+    /// Like [`Nextest::command`], but the command succeeds if it selects no test.
+    pub(super) fn optional(&self, profile: &str, filter: Option<&str>, root: Option<Privilege>) -> Command {
+        self.create(profile, filter, root, Ignored::Run, IfEmpty::Pass)
     }
 
     /// Like [`Nextest::command`], without the tests that `cargo test` ignores.
@@ -64,19 +83,35 @@ impl<'a> Nextest<'a> {
         filter: Option<&str>,
         root: Option<Privilege>,
     ) -> Command {
-        self.create("--run-ignored=default", profile, filter, root)
+        self.create(profile, filter, root, Ignored::Skip, IfEmpty::Fail)
     }
 
-    fn create(&self, ignored: &str, profile: &str, filter: Option<&str>, root: Option<Privilege>) -> Command {
+    fn create(
+        &self,
+        profile: &str,
+        filter: Option<&str>,
+        root: Option<Privilege>,
+        ignored: Ignored,
+        if_empty: IfEmpty,
+    ) -> Command {
+        let run_ignored = match ignored {
+            Ignored::Run => "--run-ignored=all",
+            Ignored::Skip => "--run-ignored=default",
+        };
+        let no_tests = match if_empty {
+            // The user's filters may match tests in only one of several groups.
+            _ if !self.filters.is_empty() => "--no-tests=warn",
+            IfEmpty::Fail => "--no-tests=fail",
+            IfEmpty::Pass => "--no-tests=pass",
+        };
+
         let mut command = tools::command("cargo-nextest");
-        command.args(["nextest", "run", "--color=never", "--profile", profile, ignored]);
+        command.args(["nextest", "run", "--color=never", "--profile", profile, run_ignored, no_tests]);
         command.arg("--cargo-metadata").arg(self.folder.join(PACKAGES));
         command.arg("--binaries-metadata").arg(self.folder.join(PROGRAMS));
         command.args(filter.map(|filter| format!("--filterset={filter}")));
-        if !self.filters.is_empty() {
-            // The filters may match tests in only one of several groups.
-            command.arg("--no-tests=warn").args(self.filters);
-        }
+        command.args(self.filters);
+
         if let Some(root) = root {
             command = root.elevate(command);
         }

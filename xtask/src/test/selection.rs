@@ -32,6 +32,8 @@ const IF_CHANGED: &str = "--if-changed";
 
 /// The checks that the user has asked for.
 pub(super) struct Selection<'a> {
+    /// Whether the user has named no group.
+    pub(super) is_default: bool,
     pub(super) groups: Vec<Group>,
     pub(super) add_ons: Vec<&'static AddOn>,
     /// Add-ons of which only the unit tests run, because the others have passed with the present sources.
@@ -46,9 +48,11 @@ impl<'a> Selection<'a> {
     /// # Errors
     /// If a name is unknown.
     pub(super) fn parse(names: &[String], filters: &'a [String]) -> Result<Self, Failure> {
-        let mut selection = Self { groups: vec![], add_ons: vec![], unchanged: vec![], filters };
         let (options, names): (Vec<_>, Vec<_>) = names.iter().partition(|word| *word == IF_CHANGED);
-        if names.is_empty() {
+        let is_default = names.is_empty();
+        let mut selection = Self { is_default, groups: vec![], add_ons: vec![], unchanged: vec![], filters };
+
+        if is_default {
             selection.groups.extend(VPN);
         }
         for name in names {
@@ -124,6 +128,12 @@ mod tests {
     }
 
     #[test]
+    fn an_option_is_not_the_name_of_a_group() {
+        assert!(parse(IF_CHANGED).unwrap().is_default);
+        assert!(!parse("netns --if-changed").unwrap().is_default);
+    }
+
+    #[test]
     fn an_add_on_selects_its_tests_of_every_kind() {
         let selection = parse("hub").unwrap();
         for kind in VPN {
@@ -134,8 +144,7 @@ mod tests {
 
     #[test]
     fn an_unchanged_add_on_keeps_only_its_unit_tests() {
-        let selection =
-            Selection { groups: vec![], add_ons: vec![], unchanged: vec![&add_on::ALL[0]], filters: &[] };
+        let selection = Selection { unchanged: vec![&add_on::ALL[0]], ..parse("lint").unwrap() };
         assert_eq!(selection.filter(Group::Unit), Some(add_on::ALL[0].filter()));
         assert_eq!([Group::Sim, Group::Netns].map(|kind| selection.filter(kind)), [None, None]);
     }
