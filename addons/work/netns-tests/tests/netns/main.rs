@@ -1,0 +1,12 @@
+//! Tests of `hopmesh-work` in network namespaces. They form one program, because linking takes long.
+
+mod applications;
+mod commands;
+mod compose;
+mod consensus;
+mod internet;
+mod kubectl;
+mod objects;
+mod runtime;
+mod services;
+mod wires;
