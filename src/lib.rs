@@ -62,6 +62,8 @@ pub mod net;
 pub mod proxy;
 #[doc(hidden)]
 pub mod reach;
+#[cfg(all(test, target_os = "linux"))]
+mod root_tests;
 mod socket;
 #[doc(hidden)]
 pub mod stack;

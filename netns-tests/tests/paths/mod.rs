@@ -10,7 +10,6 @@ mod matrix;
 mod meetings;
 mod mtu;
 mod names;
-mod port_mapping;
 mod roaming;
 mod shaping;
 mod unauthenticated;

@@ -7,7 +7,6 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 
 use desktop::Desktop;
-use hopmesh::store::StateFile;
 use netns_tests::{DEADLINE, Lab, Machine, Process, wait_until};
 use serde_json::Value;
 
@@ -120,7 +119,7 @@ fn curl_and_chromium_accept_mesh_names_and_reject_all_others() {
 
     // A thief has the founder's keys. The first certificate shows that only the names make the others fail.
     fs::write(path("admin.crt"), &chain[chain.rfind("-----BEGIN").unwrap()..]).unwrap();
-    let read = |name| StateFile::precious(name).peek(&a.state_dir()).unwrap();
+    let read = |name| state_content(&a, name);
     let [of_ca, of_admin] = hostile::certificate_keys(&read("identity"), &read("network"), "home.internal");
     fs::write(path("ca.der"), of_ca).unwrap();
     fs::write(path("admin.der"), of_admin).unwrap();
@@ -180,4 +179,11 @@ fn write_certificate(machine: &Machine) -> [String; 2] {
     assert_eq!(patiently(machine, &command)["is_changed"], true);
     assert_eq!(mode(), 0o640, "only the group may keep its access");
     files.map(|file| fs::read_to_string(file).expect("the file was written"))
+}
+
+/// The content of a state file, without the frame that `src/store/frame.rs` describes.
+fn state_content(machine: &Machine, name: &str) -> Vec<u8> {
+    let frame_length = "HOPMESH1".len() + 1 + name.len() + 4 + 32;
+    let file = fs::read(machine.state_dir().join(format!("{name}.state"))).expect("the file must exist");
+    file[frame_length..].to_vec()
 }

@@ -15,7 +15,7 @@ use rustix::process::chroot;
 use rustix::thread::UnshareFlags;
 
 /// The folder in which `cargo xtask test netns` stores packages that are not installed.
-const PACKAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/debian");
+const PACKAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/debian");
 /// The name of the mesh interface.
 pub(crate) const INTERFACE: &str = "hm0";
 /// The address of the DNS server in the host's own network.

@@ -6,19 +6,19 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::dns::{Dns, Domain, Forwarding};
+use crate::store::StateDirectory;
 use arc_swap::ArcSwap;
-use hopmesh::dns::{Dns, Domain, Forwarding};
-use hopmesh::store::StateDirectory;
 use platform::host::{HostState, Interface, ResolverPlan};
 use platform::netlink::Netlink;
 use platform::resolver::{Obstacle, Resolver, ResolverKind, System, restore};
 
-use crate::bus::{Daemon, PATIENCE, start_bus, start_resolved};
-use crate::machine::{
+use super::bus::{Daemon, PATIENCE, start_bus, start_resolved};
+use super::machine::{
     INTERFACE, OURS, OURS_ON_LOOPBACK, THEIRS, alone, join_mesh, link_resolv_conf, look_up, plan, run,
 };
-use crate::server::{OUR_ANSWER, Server, THEIR_ANSWER};
-use crate::world;
+use super::server::{OUR_ANSWER, Server, THEIR_ANSWER};
+use crate::dns::world;
 
 pub(crate) const STUB: &str = "../run/systemd/resolve/stub-resolv.conf";
 /// The environment variable that tells the child process of `kill_9_leaves_nothing` to apply the plan and wait to be
@@ -61,6 +61,7 @@ fn assert_as_found(theirs: &Server) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn only_mesh_names_are_sent_to_our_server() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, _resolved, theirs) = start().await;
@@ -100,6 +101,7 @@ fn only_mesh_names_are_sent_to_our_server() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn all_names_are_sent_to_our_server_while_an_exit_is_used() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, _resolved, theirs) = start().await;
@@ -129,6 +131,7 @@ fn all_names_are_sent_to_our_server_while_an_exit_is_used() {
 
 /// `resolvectl service` does not browse by itself. It queries PTR, SRV and TXT records as RFC 6763 defines.
 #[test]
+#[ignore = "needs root"]
 fn the_hosts_dns_sd_client_finds_services() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, _resolved, theirs) = start().await;
@@ -166,6 +169,7 @@ fn the_hosts_dns_sd_client_finds_services() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn global_dnssec_and_tls_settings_do_not_apply_to_our_link() {
     alone(&["systemd-resolved"], |netlink| async move {
         let settings = "[Resolve]\nDNSSEC=yes\nDNSOverTLS=yes\n";
@@ -183,6 +187,7 @@ fn global_dnssec_and_tls_settings_do_not_apply_to_our_link() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn removing_the_link_removes_its_dns_settings() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, _resolved, theirs) = start().await;
@@ -199,6 +204,7 @@ fn removing_the_link_removes_its_dns_settings() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_restarted_resolver_keeps_the_settings() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, resolved, _theirs) = start().await;
@@ -212,6 +218,7 @@ fn a_restarted_resolver_keeps_the_settings() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_settings_of_the_link_return_when_another_program_removes_them() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, resolved, _theirs) = start().await;
@@ -250,6 +257,7 @@ fn the_settings_of_the_link_return_when_another_program_removes_them() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn kill_9_leaves_nothing() {
     if std::env::var_os(TO_BE_KILLED).is_some() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -259,7 +267,7 @@ fn kill_9_leaves_nothing() {
         let (_bus, _resolved, theirs) = start().await;
         let _ours = Server::ours(OURS_ON_LOOPBACK);
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "resolved::kill_9_leaves_nothing", "--nocapture"])
+            .args(["--ignored", "--exact", "root_tests::resolved::kill_9_leaves_nothing", "--nocapture"])
             .env(TO_BE_KILLED, "yes")
             .stdout(Stdio::piped())
             .spawn()
@@ -286,6 +294,7 @@ async fn wait_to_be_killed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_bypassed_or_stopped_resolver_is_reported() {
     alone(&["systemd-resolved"], |_| async {
         let (_bus, resolved, _theirs) = start().await;

@@ -6,19 +6,19 @@ use std::process::{Child, Command};
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::dns::{Dns, Domain, Forwarding};
+use crate::store::StateDirectory;
 use arc_swap::ArcSwap;
-use hopmesh::dns::{Dns, Domain, Forwarding};
-use hopmesh::store::StateDirectory;
 use platform::host::{ResolverPlan, Zone};
 use platform::resolver::{Resolver, System};
 
-use crate::bus::{PATIENCE, start_bus, start_resolved};
-use crate::machine::{OURS, THEIRS, alone, join_mesh, link_resolv_conf, look_up, plan, put_resolv_conf, run};
-use crate::network_manager::{PACKAGES, await_answer, start_network_manager};
-use crate::resolvconf::{add, start_debian, start_openresolv};
-use crate::resolved::STUB;
-use crate::server::THEIR_ANSWER;
-use crate::world;
+use super::bus::{PATIENCE, start_bus, start_resolved};
+use super::machine::{OURS, THEIRS, alone, join_mesh, link_resolv_conf, look_up, plan, put_resolv_conf, run};
+use super::network_manager::{PACKAGES, await_answer, start_network_manager};
+use super::resolvconf::{add, start_debian, start_openresolv};
+use super::resolved::STUB;
+use super::server::THEIR_ANSWER;
+use crate::dns::world;
 
 const LOOPBACK: &str = "127.77.0.1";
 const NAS: &str = "10.77.0.3";
@@ -105,7 +105,7 @@ impl Network {
 }
 
 fn build_programs() {
-    fs::write("/run/look-up.c", include_str!("look-up.c")).unwrap();
+    fs::write("/run/look-up.c", include_str!("../../netns-tests/clients/look-up.c")).unwrap();
     run("gcc", "-o /run/glibc /run/look-up.c");
     run("musl-gcc", "-static -o /run/musl /run/look-up.c");
 }
@@ -147,6 +147,7 @@ async fn check(index: u32, lan: Lan) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn work_with_a_plain_file() {
     alone(&[], |netlink| async move {
         put_resolv_conf(&format!("domain lan\nnameserver {THEIRS}\n"));
@@ -156,6 +157,7 @@ fn work_with_a_plain_file() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_bare_local_name_wins_on_a_host_without_a_search_domain() {
     alone(&[], |netlink| async move {
         build_programs();
@@ -173,6 +175,7 @@ fn a_bare_local_name_wins_on_a_host_without_a_search_domain() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_failure_of_the_local_server_is_hidden_only_for_addresses() {
     alone(&[], |netlink| async move {
         put_resolv_conf(&format!("search lan\nnameserver {THEIRS}\n"));
@@ -187,6 +190,7 @@ fn a_failure_of_the_local_server_is_hidden_only_for_addresses() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn work_with_both_versions_of_resolvconf() {
     for (package, start) in [("resolvconf", start_debian as fn()), ("openresolv", start_openresolv)] {
         alone(&[package], |netlink| async move {
@@ -199,6 +203,7 @@ fn work_with_both_versions_of_resolvconf() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn work_with_network_manager() {
     alone(&PACKAGES, |netlink| async move {
         let tun = join_mesh(&netlink).await;
@@ -220,6 +225,7 @@ fn work_with_network_manager() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn work_with_network_manager_without_dnsmasq() {
     alone(&PACKAGES, |netlink| async move {
         let tun = join_mesh(&netlink).await;
@@ -243,6 +249,7 @@ fn work_with_network_manager_without_dnsmasq() {
 
 /// A restart of systemd-resolved or a change of a link can give its links' domains either order for a moment.
 #[test]
+#[ignore = "needs root"]
 fn work_with_systemd_resolved_in_any_order() {
     alone(&["systemd-resolved"], |netlink| async move {
         build_programs();
@@ -278,6 +285,7 @@ fn work_with_systemd_resolved_in_any_order() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn two_networks_both_have_their_names() {
     alone(&[], |netlink| async move {
         build_programs();

@@ -3,13 +3,14 @@
 
 use std::fs;
 
-use hopmesh::store::StateDirectory;
+use crate::store::StateDirectory;
 use platform::resolver::{Resolver, ResolverKind, System, restore};
 
-use crate::machine::{OURS, OURS_ON_LOOPBACK, THEIRS, alone, look_up, plan, put_resolv_conf};
-use crate::server::{OUR_ANSWER, Server, THEIR_ANSWER};
+use super::machine::{OURS, OURS_ON_LOOPBACK, THEIRS, alone, look_up, plan, put_resolv_conf};
+use super::server::{OUR_ANSWER, Server, THEIR_ANSWER};
 
 #[test]
+#[ignore = "needs root"]
 fn libc_falls_back_when_our_server_refuses_or_is_down() {
     alone(&[], |_| async {
         let found = format!("nameserver {THEIRS}\noptions timeout:30\n");
@@ -37,6 +38,7 @@ fn libc_falls_back_when_our_server_refuses_or_is_down() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_file_that_is_mounted_is_written_in_place() {
     alone(&[], |_| async {
         put_resolv_conf(&format!("nameserver {THEIRS}\n"));

@@ -5,14 +5,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Instant;
 
-use hopmesh::store::StateDirectory;
+use crate::store::StateDirectory;
 use platform::host::ResolverPlan;
 use platform::resolver::{Resolver, ResolverKind, System, restore};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::bus::{Daemon, PATIENCE, add_user, start, start_bus};
-use crate::machine::{OURS, THEIRS, alone, join_mesh, look_up, plan};
-use crate::server::{OUR_ANSWER, Server, THEIR_ANSWER};
+use super::bus::{Daemon, PATIENCE, add_user, start, start_bus};
+use super::machine::{OURS, THEIRS, alone, join_mesh, look_up, plan};
+use super::server::{OUR_ANSWER, Server, THEIR_ANSWER};
 
 pub(crate) const PACKAGES: [&str; 2] = ["network-manager", "dnsmasq-base"];
 const CONNECTION: &str = "/etc/NetworkManager/system-connections/eth0.nmconnection";
@@ -66,6 +66,7 @@ pub(crate) fn await_answer(name: &str, answer: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn dnsmasq_sends_mesh_names_only_to_our_server() {
     alone(&PACKAGES, |netlink| async move {
         let tun = join_mesh(&netlink).await;
@@ -96,6 +97,7 @@ fn dnsmasq_sends_mesh_names_only_to_our_server() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn dnsmasq_sends_all_names_to_our_server_while_an_exit_is_used() {
     alone(&PACKAGES, |netlink| async move {
         let tun = join_mesh(&netlink).await;

@@ -6,13 +6,13 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, ExitStatus};
 
-use hopmesh::store::StateDirectory;
+use crate::store::StateDirectory;
 use platform::resolver::{Resolver, ResolverKind, System, restore};
 
-use crate::machine::{OURS, OURS_ON_LOOPBACK, THEIRS, alone, plan};
-use crate::network_manager::{OUR_FILE, PACKAGES, await_answer, start_network_manager};
-use crate::resolvconf::start_debian;
-use crate::server::{Server, THEIR_ANSWER};
+use super::machine::{OURS, OURS_ON_LOOPBACK, THEIRS, alone, plan};
+use super::network_manager::{OUR_FILE, PACKAGES, await_answer, start_network_manager};
+use super::resolvconf::start_debian;
+use super::server::{Server, THEIR_ANSWER};
 
 /// The environment variable with the root folder of the process that will be killed.
 const ROOT: &str = "HOPMESH_TEST_ROOT";
@@ -88,7 +88,7 @@ fn die_before(call: &str, n: u32, test: &str, root: &Path) -> ExitStatus {
         .arg(format!("--trace={call}"))
         .arg(format!("--inject={call}:signal=KILL:when={n}"))
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", test])
+        .args(["--ignored", "--exact", test])
         .env(ROOT, root)
         .output()
         .expect("bash is installed")
@@ -96,6 +96,7 @@ fn die_before(call: &str, n: u32, test: &str, root: &Path) -> ExitStatus {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_plain_file_always_keeps_the_hosts_servers() {
     if let Some(root) = std::env::var_os(ROOT) {
         return apply_and_revert(root.as_ref());
@@ -103,7 +104,7 @@ fn a_plain_file_always_keeps_the_hosts_servers() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let mut undone = 0;
     let mut with_ours = 0;
-    let mut deaths = Deaths::new("killed::a_plain_file_always_keeps_the_hosts_servers", CALLS);
+    let mut deaths = Deaths::new("root_tests::killed::a_plain_file_always_keeps_the_hosts_servers", CALLS);
     loop {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path();
@@ -136,6 +137,7 @@ fn a_plain_file_always_keeps_the_hosts_servers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn resolvconf_always_keeps_the_hosts_server() {
     if let Some(root) = std::env::var_os(ROOT) {
         return apply_and_revert(root.as_ref());
@@ -147,7 +149,7 @@ fn resolvconf_always_keeps_the_hosts_server() {
         let mut undone = 0;
         let mut with_ours = 0;
         let calls = CALLS.into_iter().chain(CALLS_BESIDES);
-        let mut deaths = Deaths::new("killed::resolvconf_always_keeps_the_hosts_server", calls);
+        let mut deaths = Deaths::new("root_tests::killed::resolvconf_always_keeps_the_hosts_server", calls);
         while let Some(death) = deaths.die("/".as_ref()) {
             assert!(resolv_conf().contains(&format!("nameserver {THEIRS}\n")), "{death}: {}", resolv_conf());
             with_ours += u32::from(resolv_conf().contains(OURS));
@@ -162,6 +164,7 @@ fn resolvconf_always_keeps_the_hosts_server() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn network_manager_always_keeps_the_hosts_server() {
     if let Some(root) = std::env::var_os(ROOT) {
         return apply_and_revert(root.as_ref());
@@ -176,7 +179,8 @@ fn network_manager_always_keeps_the_hosts_server() {
         let mut with_ours = 0;
         // NetworkManager restarts dnsmasq after each kill, so test only system calls that change something.
         let calls = ["fsync", "rename", "unlink", "sendmsg,sendto"];
-        let mut deaths = Deaths::new("killed::network_manager_always_keeps_the_hosts_server", calls);
+        let mut deaths =
+            Deaths::new("root_tests::killed::network_manager_always_keeps_the_hosts_server", calls);
         while let Some(death) = deaths.die("/".as_ref()) {
             with_ours += u32::from(Path::new(OUR_FILE).exists());
             await_answer("www.example.org", THEIR_ANSWER);

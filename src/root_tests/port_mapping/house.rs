@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hopmesh::reach::port_mapping::{
+use crate::reach::port_mapping::{
     Event, GatewayLink, Mapping, MappingOutcome, Params, PortMapping, Protocol, Report,
 };
 use netns_tests::{Lab, Machine, Process, Underlay};

@@ -4,13 +4,13 @@ use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use hopmesh::store::StateDirectory;
+use crate::store::StateDirectory;
 use platform::resolver::{Resolver, ResolverKind, System, restore};
 
-use crate::machine::{
+use super::machine::{
     OURS, OURS_ON_LOOPBACK, THEIRS, alone, link_resolv_conf, look_up, plan, put_resolv_conf,
 };
-use crate::server::{OUR_ANSWER, Server, THEIR_ANSWER};
+use super::server::{OUR_ANSWER, Server, THEIR_ANSWER};
 
 /// Starts Debian's resolvconf as during boot.
 pub(crate) fn start_debian() {
@@ -72,6 +72,7 @@ async fn check_apply_and_revert() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn debian_resolvconf_lists_our_server_first() {
     alone(&["resolvconf"], |_| async {
         start_debian();
@@ -80,6 +81,7 @@ fn debian_resolvconf_lists_our_server_first() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn openresolv_lists_our_server_first() {
     alone(&["openresolv"], |_| async {
         start_openresolv();
@@ -88,10 +90,11 @@ fn openresolv_lists_our_server_first() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn names_are_resolved_by_either_server() {
     alone(&["openresolv"], |netlink| async move {
         start_openresolv();
-        let _tun = crate::machine::join_mesh(&netlink).await;
+        let _tun = super::machine::join_mesh(&netlink).await;
         let ours = Server::ours(OURS);
         let theirs = Server::theirs(THEIRS);
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
@@ -105,6 +108,7 @@ fn names_are_resolved_by_either_server() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_resolver_on_the_machine_keeps_its_place() {
     for (package, start) in [("resolvconf", start_debian as fn()), ("openresolv", start_openresolv)] {
         alone(&[package], |_| async move {

@@ -7,13 +7,13 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::dns::{Dns, Domain, Forwarding, loopback_address};
 use arc_swap::ArcSwap;
-use hopmesh::dns::{Dns, Domain, Forwarding, loopback_address};
 use overlay::{Zone, ZoneNode};
 use rustix::mount::mount_bind;
 use wire::{NetworkId, NodeId};
 
-use crate::namespace::{alone, ip};
+use super::namespace::{alone, ip};
 
 const V4: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 const V6: Ipv6Addr = Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, 1);
@@ -46,6 +46,7 @@ fn words(command: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn programs_of_the_machine_find_names() {
     alone(|| {
         ip("link set lo up");
@@ -71,6 +72,7 @@ fn programs_of_the_machine_find_names() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_mesh_address_may_be_assigned_after_the_server_starts() {
     alone(|| {
         ip("link set lo up");
@@ -88,6 +90,7 @@ fn a_mesh_address_may_be_assigned_after_the_server_starts() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn clients_outside_the_mesh_get_no_answer() {
     alone(|| {
         ip("link set lo up");

@@ -7,13 +7,11 @@
 //! The port mapping task runs in the test itself, whose thread is in the home's namespace. Leases last seconds instead
 //! of hours.
 
-#![expect(clippy::unwrap_used, reason = "in a test, a panic that names the line is what is wanted")]
-
 mod house;
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use hopmesh::reach::port_mapping::{
+use crate::reach::port_mapping::{
     Event, GatewayLink, MappingOutcome, Params, PortMapping, Protocol, RouterResponse,
 };
 use netns_tests::{Process, wait_until};
@@ -55,21 +53,25 @@ fn assert_renewed_and_released(protocol: Protocol) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_mapped_with_pcp_is_renewed_and_released() {
     assert_renewed_and_released(Protocol::Pcp);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_mapped_with_nat_pmp_is_renewed_and_released() {
     assert_renewed_and_released(Protocol::NatPmp);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_mapped_with_upnp_is_renewed_and_released() {
     assert_renewed_and_released(Protocol::Upnp);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_mapping_expires_without_renewal() {
     let mut house = House::new();
     house.serve(&[ADDRESS, ALL_PROTOCOLS, ALLOW]);
@@ -84,6 +86,7 @@ fn a_mapping_expires_without_renewal() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_router_with_only_upnp_is_found_after_the_other_protocols() {
     let mut house = House::new();
     house.serve(&[ADDRESS, "enable_upnp=yes\nenable_natpmp=no\n", ALLOW]);
@@ -126,6 +129,7 @@ fn refused(parts: &[&str], protocols: &[Protocol]) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_error_of_a_router_without_permission_is_reported() {
     // With the other protocols, miniupnpd first checks all 65,535 ports for one that is permitted.
     let said = refused(&[ADDRESS, ALL_PROTOCOLS, DENY], &[Protocol::Upnp]);
@@ -134,6 +138,7 @@ fn the_error_of_a_router_without_permission_is_reported() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_error_of_a_router_behind_another_nat_is_reported() {
     // Its only external address is a documentation address, which miniupnpd regards as private.
     let said = refused(&[ALL_PROTOCOLS, ALLOW], &Protocol::ALL);
@@ -141,6 +146,7 @@ fn the_error_of_a_router_behind_another_nat_is_reported() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_in_use_is_replaced_by_another() {
     for protocol in Protocol::ALL {
         let mut house = House::new();
@@ -160,6 +166,7 @@ fn a_port_in_use_is_replaced_by_another() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_restarted_router_gets_a_new_request() {
     for protocol in Protocol::ALL {
         let mut house = House::new();

@@ -4,10 +4,10 @@ use std::fs;
 use std::os::unix::fs::chown;
 use std::path::Path;
 
-use hopmesh::store::{StateDirectory, StateFile, StoreError};
+use crate::store::{StateDirectory, StateFile, StoreError};
 use rustix::mount::{MountFlags, mount, mount_remount};
 
-use crate::namespace::alone;
+use super::namespace::alone;
 
 const IDENTITY: StateFile = StateFile::precious("identity");
 const PEERS: StateFile = StateFile::rebuildable("peers");
@@ -23,6 +23,7 @@ fn on_a_small_disk(body: impl FnOnce(&Path) + Send) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_keeps_the_old_content() {
     on_a_small_disk(|path| {
         let directory = StateDirectory::open(path).unwrap();
@@ -38,6 +39,7 @@ fn a_full_disk_keeps_the_old_content() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_read_only_disk_is_read_and_locked_even_without_a_lock_file() {
     on_a_small_disk(|path| {
         StateDirectory::open(path).unwrap().write(IDENTITY, b"key").unwrap();
@@ -58,6 +60,7 @@ fn a_read_only_disk_is_read_and_locked_even_without_a_lock_file() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_deferred_write_is_read_and_saved_later_unless_the_file_was_replaced() {
     on_a_small_disk(|path| {
         let read = |directory: &StateDirectory, file| directory.read(file).unwrap().unwrap().to_vec();
@@ -84,6 +87,7 @@ fn a_deferred_write_is_read_and_saved_later_unless_the_file_was_replaced() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn state_owned_by_another_user_is_not_used() {
     let parent = tempfile::tempdir().unwrap();
     let path = parent.path().join("state");
