@@ -30,49 +30,34 @@
 //!
 //! Call it from any tokio runtime with I/O and time enabled; all futures are `Send`. A node has its own threads, and several
 //! nodes can run in one process. The library handles no signals and prints nothing; it logs with `tracing`.
-//! `examples/` has a web server, an HTTP client and a chat.
+//! `examples/` has a web server, an HTTP client and a chat. For a TUN device and every command of the node, see [`engine`].
 
+mod dial;
+mod discovery;
+mod dns;
+mod driver;
+pub mod engine;
+mod error;
+#[doc(hidden)]
+pub mod fuzz;
+mod guests;
+mod health;
+mod host;
+mod net;
 mod node;
+mod proxy;
+mod reach;
+#[cfg(all(test, target_os = "linux"))]
+mod root_tests;
+mod socket;
+mod stack;
+mod store;
+mod stream;
+mod sync;
+mod worker;
 
 pub use node::{
     Builder, Error, Identity, Instance, InviteTerms, Listener, Node, Result, Service, TcpStream, UdpSocket,
     Watch,
 };
 pub use problem::{Description, Problem, Severity};
-
-// Everything below is the machinery of a node. The public parts are only for `hopmeshd`, which runs its own loop around
-// `driver::Driver`, and they change without notice.
-#[doc(hidden)]
-pub mod dial;
-#[doc(hidden)]
-pub mod discovery;
-#[doc(hidden)]
-pub mod dns;
-#[doc(hidden)]
-pub mod driver;
-mod error;
-mod guests;
-#[doc(hidden)]
-pub mod health;
-#[doc(hidden)]
-pub mod host;
-#[doc(hidden)]
-pub mod net;
-#[doc(hidden)]
-pub mod proxy;
-#[doc(hidden)]
-pub mod reach;
-#[cfg(all(test, target_os = "linux"))]
-mod root_tests;
-mod socket;
-#[doc(hidden)]
-pub mod stack;
-#[doc(hidden)]
-pub mod store;
-#[doc(hidden)]
-pub mod stream;
-mod sync;
-mod worker;
-
-#[doc(hidden)]
-pub use error::{CallError, CallErrorKind};

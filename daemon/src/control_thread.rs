@@ -5,15 +5,15 @@
 
 use std::time::Instant;
 
-use hopmesh::CallError;
-use hopmesh::driver::{Driver, Pending};
+use hopmesh::engine::CallError;
+use hopmesh::engine::{Driver, Pending};
 use overlay::{CommandError, Node, Selected};
 use platform::clock;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
+use crate::daemon::Daemon;
 use crate::grpc::convert::{shutting_down, status};
-use crate::main_loop::Daemon;
 
 /// Jobs that can wait for the control thread. Further ones are rejected immediately, so that callers cannot exhaust the
 /// daemon's memory.
@@ -24,7 +24,7 @@ const ROOT_RESERVE_DIVISOR: usize = 8;
 const VIEWER_REQUESTS_MAX: usize = 16;
 
 /// Work for the control thread.
-pub(crate) type Job = Box<dyn FnOnce(&mut Daemon) + Send>;
+pub(crate) type Job = Box<dyn FnOnce(&mut Daemon, &mut Driver) + Send>;
 
 /// Receives the result of a call, at any later time. If it is dropped, the caller is told that the daemon is shutting
 /// down.
@@ -58,7 +58,7 @@ impl ControlThread {
         &self,
         work: impl FnOnce(&mut Driver) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
-        self.with_daemon(|daemon| work(&mut daemon.driver)).await
+        self.with_daemon(|_, driver| work(driver)).await
     }
 
     /// Runs a command of the Node, and returns its result when its changes are on the disk.
@@ -100,23 +100,23 @@ impl ControlThread {
     /// Runs `work` with all parts of the daemon, and returns its result.
     pub(crate) async fn with_daemon<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Daemon) -> Result<T, Status> + Send + 'static,
+        work: impl FnOnce(&mut Daemon, &mut Driver) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
         // The caller may have disconnected, so a failed send is ignored.
-        self.ask(|daemon, answer| drop(answer.send(work(daemon)))).await
+        self.ask(|daemon, driver, answer| drop(answer.send(work(daemon, driver)))).await
     }
 
     /// Runs `work` on the control thread and waits for the result, which may be sent after `work` has returned.
     pub(crate) async fn ask<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Daemon, ReplySender<T>) + Send + 'static,
+        work: impl FnOnce(&mut Daemon, &mut Driver, ReplySender<T>) + Send + 'static,
     ) -> Result<T, Status> {
         let busy = || Status::resource_exhausted("the daemon is busy: try again in a moment");
         if !self.jobs.is_closed() && self.jobs.capacity() <= self.reserved {
             return Err(busy());
         }
         let (answer, result) = oneshot::channel();
-        let job: Job = Box::new(|daemon| work(daemon, answer));
+        let job: Job = Box::new(|daemon, driver| work(daemon, driver, answer));
         self.jobs.try_send(job).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => busy(),
             mpsc::error::TrySendError::Closed(_) => shutting_down(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use hopmesh::driver::Driver;
+use hopmesh::engine::Driver;
 use overlay::PeerState;
 
 use crate::grpc::{self, convert::milliseconds};

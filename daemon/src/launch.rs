@@ -7,18 +7,15 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use cmdline::configuration::ConfigFile;
 use config::Mode;
-use hopmesh::driver::{self, Driver, Interface, Launch, Member, Opened, Progress, Shutdown, StartParams};
-use hopmesh::stack::{self, StackDevice};
+use hopmesh::engine::{self, Launch, Member, Opened, Progress, Shutdown, StartParams, offline};
 use platform::descriptor_store;
-use platform::device::Device;
 use platform::paths::{Paths, create_state_root};
+use platform::process;
 use platform::signal::{SignalRequest, Signals};
 use platform::socket::Socket;
-use platform::tun::Tun;
-use platform::{process, system_host};
 use tokio::runtime::Builder;
 
-use crate::main_loop;
+use crate::daemon;
 use crate::telemetry::AddOns;
 
 /// Validity of the first invite to a new network.
@@ -46,18 +43,21 @@ impl LaunchParams {
         Self { settings, node_name: None, launch: Launch::Up, ..self }
     }
 
-    /// Whether the node runs without a TUN device.
-    fn is_userspace(&self, state_dir: &Path) -> Result<bool> {
-        Ok(match self.settings.interface.mode {
+    /// Whether the node runs with a TUN device.
+    fn mode(&self, state_dir: &Path) -> engine::Mode {
+        let is_userspace = match self.settings.interface.mode {
             _ if self.forces_userspace => true,
-            None => driver::was_userspace(state_dir),
+            None => offline::was_userspace(state_dir),
             Some(Mode::Tun) => false,
             Some(Mode::Userspace) => true,
             // Try it first: a start with a TUN device may change the machine before it creates the device.
-            Some(Mode::Auto) => Interface::tun(&self.settings, &format!("t{}", std::process::id()).parse()?)
-                .inspect_err(|_| tracing::info!("no TUN device can be created: running in userspace"))
-                .is_err(),
-        })
+            Some(Mode::Auto) if engine::can_create_tun(&self.settings) => false,
+            Some(Mode::Auto) => {
+                tracing::info!("no TUN device can be created: running in userspace");
+                true
+            }
+        };
+        if is_userspace { engine::Mode::Userspace } else { engine::Mode::Tun }
     }
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn run(
                 network: params.network.clone().unwrap_or_default(),
                 state_dir: params.state_dir.clone(),
             };
-            main_loop::run(started, params.file.clone(), add_ons, inherited, on_ready.take()).await
+            daemon::run(started, params.file.clone(), add_ons, inherited, on_ready.take()).await
         })?;
         if shutdown != Shutdown::NewKeys {
             return Ok(());
@@ -94,7 +94,7 @@ pub(crate) fn run(
 }
 
 /// Waits for a request to stop, if this is the first process of a container. The kernel ends any other process for
-/// such a signal, but discards it for the first one until the main loop listens. A join could delay that for minutes.
+/// such a signal, but discards it for the first one until the control loop listens. A join could delay that for minutes.
 async fn container_stops() -> Result<()> {
     if std::process::id() != 1 {
         return std::future::pending().await;
@@ -111,33 +111,18 @@ pub(crate) fn prepare(params: LaunchParams, on_progress: &mut dyn FnMut(&Progres
 
 /// A member that is ready to run, with its control socket.
 pub(crate) struct Started {
-    pub(crate) member: AnyMember,
+    pub(crate) member: Member,
     pub(crate) socket: Socket,
     pub(crate) socket_path: PathBuf,
-}
-
-/// A member with either kind of device.
-pub(crate) enum AnyMember {
-    Tun(Box<Member<Tun>>),
-    Userspace(Box<Member<StackDevice>>),
-}
-
-impl AnyMember {
-    /// Returns whether this start has created the network, and the running driver.
-    pub(crate) async fn start(self) -> Result<(bool, Driver)> {
-        Ok(match self {
-            Self::Tun(member) => (member.is_new, Driver::start(*member).await?),
-            Self::Userspace(member) => (member.is_new, Driver::start(*member).await?),
-        })
-    }
 }
 
 async fn start(params: &LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> Result<Started> {
     if params.state_dir.is_none() {
         create_state_root();
     }
-    let paths = Paths::new(params.network.as_deref(), params.state_dir.as_deref());
-    let is_userspace = params.is_userspace(&paths.state_dir)?;
+
+    let mut paths = Paths::new(params.network.as_deref(), params.state_dir.as_deref());
+    let mode = params.mode(&paths.state_dir);
     let params = StartParams {
         state_dir: paths.state_dir.clone(),
         network: params.network.clone(),
@@ -145,26 +130,11 @@ async fn start(params: &LaunchParams, on_progress: &mut dyn FnMut(&Progress)) ->
         launch: params.launch.clone(),
         settings: params.settings.clone(),
     };
-    if is_userspace {
-        let (device, stack) = stack::open()?;
-        let opened =
-            Opened::open(params, stack.host(), |_, _| Ok(Interface::userspace(device, stack))).await?;
-        become_member(opened, AnyMember::Userspace, paths, on_progress).await
-    } else {
-        let opened = Opened::open(params, system_host(), Interface::tun).await?;
-        become_member(opened, AnyMember::Tun, paths, on_progress).await
-    }
-}
+    let opened = Opened::open(params, mode).await?;
 
-async fn become_member<D: Device>(
-    opened: Opened<D>,
-    wrap: fn(Box<Member<D>>) -> AnyMember,
-    mut paths: Paths,
-    on_progress: &mut dyn FnMut(&Progress),
-) -> Result<Started> {
     // Do this before the invite is used, because it can fail too.
     let socket = paths.bind()?;
-    let member = wrap(Box::new(opened.become_member(on_progress).await?));
+    let member = opened.become_member(on_progress).await?;
     Ok(Started { member, socket, socket_path: paths.socket })
 }
 

@@ -3,7 +3,7 @@
 
 use cmdline::configuration::ConfigFile;
 use config::{Effect, Key, Settings, changes};
-use hopmesh::driver::Driver;
+use hopmesh::engine::Driver;
 use problem::Problem;
 use tonic::Status;
 
@@ -26,7 +26,7 @@ impl Reload {
         Self { started, file, callers: None }
     }
 
-    /// Requests a reload, which the main loop carries out.
+    /// Requests a reload, which the control loop carries out.
     pub(crate) fn request(&mut self, reply: Option<ReplySender<api::ReloadReply>>) {
         self.callers.get_or_insert_default().extend(reply);
     }

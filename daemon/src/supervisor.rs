@@ -1,4 +1,4 @@
-//! Notifies the service manager. Only the main loop sends notifications, so a stuck loop sends none and the watchdog
+//! Notifies the service manager. Only the control loop sends notifications, so a stuck loop sends none and the watchdog
 //! ends the process.
 
 use overlay::{Node, PeerState};

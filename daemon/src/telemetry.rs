@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use hopmesh::engine::Driver;
 use platform::clock;
 use problem::Problem;
 use tokio::sync::oneshot;
 use tonic::Status;
 
 use crate::control_thread::ControlThread;
-use crate::main_loop::Daemon;
+use crate::daemon::Daemon;
 use crate::metrics::{self, EventCounters, Listener, Observed};
 
 /// The state of the metrics.
@@ -88,14 +89,15 @@ impl Telemetry {
 
 /// The metrics of the node and its add-ons, in the Prometheus text format. The control thread never waits for an add-on.
 pub(crate) async fn scrape(thread: &ControlThread) -> Result<String, Status> {
-    let (own, add_ons) =
-        thread.with_daemon(|daemon| Ok((render(daemon), daemon.telemetry.add_ons.clone()))).await?;
+    let (own, add_ons) = thread
+        .with_daemon(|daemon, driver| Ok((render(daemon, driver), daemon.telemetry.add_ons.clone())))
+        .await?;
     let services = sdk::report::gather(&add_ons.network, add_ons.state_dir.as_deref()).await;
     Ok(own + &metrics::render_add_ons(&services))
 }
 
-fn render(daemon: &Daemon) -> String {
-    let Daemon { driver, telemetry, vwires, .. } = daemon;
+fn render(daemon: &Daemon, driver: &Driver) -> String {
+    let Daemon { telemetry, vwires, .. } = daemon;
     let now = clock::now();
     let view = driver.node.status().view(now);
     let report = driver.report();
@@ -113,7 +115,7 @@ fn render(daemon: &Daemon) -> String {
         proxy: proxy.counters(),
         wires: vwires.counts(),
         services: driver.node.naming().zone().services.len(),
-        problems: daemon.problems(&view).len(),
+        problems: daemon.problems(driver, &view).len(),
         mtu: report.mtu,
         started_unix_s: clock::unix_s().saturating_sub(telemetry.uptime(now).as_secs()),
     })

@@ -36,29 +36,6 @@
 //! hickory-proto encodes and decodes the messages; only this folder uses it. We do not use hickory-server because its
 //! limits are not configurable: it accepts any number of TCP connections, allocates memory for as many questions as a
 //! 12-byte header claims, and spawns a task and logs a line at INFO for each query. Two short loops replace it.
-//!
-//! # Example
-//!
-//! ```no_run
-//! # use std::{net::SocketAddr, sync::Arc};
-//! # use arc_swap::ArcSwap;
-//! # use hopmesh::dns::{Dns, Domain, Forwarding, loopback_address};
-//! # fn example(zone: overlay::Zone, id: wire::NetworkId, mesh: std::net::IpAddr) -> Result<(), Box<dyn std::error::Error>> {
-//! let domain = Domain::new(&zone.network, "internal", "10.77.0.0/16".parse()?, "fd77::/48".parse()?)?;
-//! let zone = Arc::new(ArcSwap::from_pointee(zone));
-//! let own = [SocketAddr::new(mesh, 53), SocketAddr::new(loopback_address(&id).into(), 53)];
-//! // Without a receiver for lookups, names that the zone does not know get SERVFAIL.
-//! let (lookups, _) = tokio::sync::mpsc::channel(1);
-//! let mut dns = Dns::start(zone.clone(), domain, lookups, Forwarding::default())?;
-//! dns.rebind(own, false);
-//! for problem in dns.problems() {
-//!     tracing::warn!("{problem}");
-//! }
-//! println!("{:?}: {:?}", dns.addresses(), dns.counters());
-//! dns.shutdown();
-//! # Ok(())
-//! # }
-//! ```
 
 mod authority;
 mod cluster;

@@ -8,7 +8,6 @@ use platform::underlay::{NetworkChanges, Underlay};
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Interval;
 
-use super::Shutdown;
 use super::discovery::DiscoveryEvent;
 use super::enrol::Joined;
 use super::reachability::ReachabilityEvent;
@@ -24,7 +23,7 @@ const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 const SLOW_BATCH: usize = 64;
 
 /// An input for [`Driver::handle`](super::Driver::handle).
-pub struct Input(pub(super) InputKind);
+pub(crate) struct Input(pub(super) InputKind);
 
 pub(super) enum InputKind {
     /// `None` if the workers have ended, which means that the interface is gone.
@@ -46,7 +45,7 @@ pub(super) enum InputKind {
     Deadline,
 }
 
-/// An event for the owner of a driver.
+/// An event for an [`Extension`](crate::engine::Extension).
 #[derive(Debug)]
 pub enum Event {
     /// The node knows the network's names, or no other member has replied within two seconds. Emitted once.
@@ -57,8 +56,6 @@ pub enum Event {
     Tables,
     /// The device of the virtual wire with this port was deleted.
     DeviceGone(u32),
-    /// The node cannot continue: call [`Driver::close`](super::Driver::close).
-    Ended(Shutdown),
 }
 
 /// The inputs that belong to no other part: messages of threads, notices of the system, and time.

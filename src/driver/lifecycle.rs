@@ -1,4 +1,4 @@
-//! The phases of a running node, and when its main loop acts next.
+//! The phases of a running node, and when its control loop acts next.
 
 use std::time::{Duration, Instant};
 
@@ -6,6 +6,7 @@ use overlay::Node;
 use platform::clock;
 
 use super::files::StateFiles;
+use crate::error::CallError;
 use crate::guests::GuestThread;
 use crate::worker::WorkerPool;
 
@@ -28,7 +29,7 @@ pub enum Shutdown {
     NewKeys,
 }
 
-/// The timing of the main loop.
+/// The timing of the control loop.
 pub(super) struct Lifecycle {
     /// The Node's next deadline.
     deadline: Instant,
@@ -43,7 +44,7 @@ impl Lifecycle {
         Self { deadline: now, ready_by: Some(now + FIRST_RECORDS_WAIT), suspended: clock::suspended() }
     }
 
-    /// When the main loop acts next if nothing happens.
+    /// When the control loop acts next if nothing happens.
     pub(super) fn deadline(&self) -> Instant {
         self.ready_by.map_or(self.deadline, |at| at.min(self.deadline))
     }
@@ -77,17 +78,17 @@ impl Closed {
     ///
     /// # Errors
     /// If a worker had failed.
-    pub fn stop_workers(&mut self) -> anyhow::Result<()> {
+    pub fn stop_workers(&mut self) -> Result<(), CallError> {
         let Some((workers, guest_thread)) = self.threads.take() else { return Ok(()) };
         guest_thread.stop();
-        workers.stop()
+        Ok(workers.stop()?)
     }
 
     /// Stops the workers. Then releases the state directory, or wipes it if the node leaves the network.
     ///
     /// # Errors
     /// If a worker had failed, or the state cannot be wiped.
-    pub fn finish(mut self) -> anyhow::Result<()> {
+    pub fn finish(mut self) -> Result<(), CallError> {
         let worked = self.stop_workers();
         match self.shutdown {
             Shutdown::Leave => self.files.wipe()?,

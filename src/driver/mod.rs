@@ -11,7 +11,7 @@
 //! ```
 //!
 //! A start takes three steps: [`Opened::open`], [`Opened::become_member`] and [`Driver::start`]. Each part owns its
-//! state in its own file; this file only routes between them. Most programs use [`crate::Node`] instead.
+//! state in its own file; this file only routes between them. [`crate::engine`] is its public interface.
 
 mod discovery;
 pub(crate) mod enrol;
@@ -37,12 +37,11 @@ pub(crate) mod state;
 mod workloads;
 mod zone_watch;
 
-pub use crate::error::Pending;
 pub use crate::guests::GuestState;
 pub use crate::worker::vwire_devices;
 pub use firewall::FirewallView;
 pub use http_proxy::save_proxy;
-pub use inputs::{Event, Input};
+pub use inputs::Event;
 pub use lifecycle::{Closed, Shutdown};
 pub use lookup::Lookups;
 pub use offline::{check_member_of, is_member, leave_offline, was_userspace};
@@ -75,12 +74,12 @@ use wire::Invite;
 use self::discovery::Discovery;
 use self::files::StateFiles;
 use self::firewall::Firewall;
-use self::inputs::{InputKind, Inputs};
+use self::inputs::{Input, InputKind, Inputs};
 use self::lifecycle::Lifecycle;
 use self::rotation::KeyRotation;
 use crate::dial::Dialer;
 use crate::dns::{ClusterNames, LOOKUPS_MAX};
-use crate::error::{CallError, CallErrorKind};
+use crate::error::{CallError, CallErrorKind, Pending};
 use crate::guests::{GuestThread, Guests};
 use crate::host::{HostManager, HostOutput, HostParams, NameSources, consent};
 use crate::net::Network;
@@ -89,8 +88,7 @@ use crate::store::StateDirectory;
 use crate::worker::vwire_devices::InternetAccess;
 use crate::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, ToWorker, WorkerPool};
 
-/// A running node. Its owner loops over [`Driver::apply_changes`], [`Driver::poll_event`], [`Driver::wait`] and
-/// [`Driver::handle`]. Commands act on the public parts in between.
+/// A running node. [`run`](crate::engine::run) drives it, and commands act on its public parts in between.
 pub struct Driver {
     /// The state machine that makes every decision.
     pub node: Node,
@@ -117,6 +115,8 @@ pub struct Driver {
     lifecycle: Lifecycle,
     inputs: Inputs,
     events: VecDeque<Event>,
+    /// Why the control loop must end.
+    stop: Option<Shutdown>,
     /// `None` until the host is configured.
     threads: Option<(WorkerPool, GuestThread)>,
 }
@@ -126,7 +126,7 @@ impl Driver {
     ///
     /// # Errors
     /// If the interface cannot be configured, or a thread or a file descriptor cannot be created.
-    pub async fn start<D: Device>(member: Member<D>) -> Result<Self> {
+    pub(crate) async fn start<D: Device>(member: Member<D>) -> Result<Self> {
         let Member { directory, loaded, udp, interface, underlay, settings, host, .. } = member;
         let Interface { device, index: interface_index, network } = interface;
         let guest_key = loaded.identity.guest_key();
@@ -158,6 +158,7 @@ impl Driver {
             files: StateFiles::new(directory),
             lifecycle: Lifecycle::new(clock::now()),
             events: VecDeque::new(),
+            stop: None,
             threads: None,
             snapshots,
             underlay,
@@ -205,7 +206,7 @@ impl Driver {
     }
 
     /// Waits for the next input. Cancel-safe.
-    pub async fn wait(&mut self) -> Input {
+    pub(crate) async fn wait(&mut self) -> Input {
         Input(tokio::select! {
             input = self.inputs.next(self.lifecycle.deadline()) => input,
             event = self.discovery.next() => InputKind::Discovery(event),
@@ -220,11 +221,11 @@ impl Driver {
     }
 
     /// Passes an input to the part that it belongs to.
-    pub async fn handle(&mut self, Input(input): Input) {
+    pub(crate) async fn handle(&mut self, Input(input): Input) {
         let node = &mut self.node;
         match input {
             InputKind::Worker(Some(message)) => self.handle_worker_messages(message),
-            InputKind::Worker(None) => self.events.push_back(Event::Ended(Shutdown::Down)),
+            InputKind::Worker(None) => self.stop(Shutdown::Down),
             InputKind::DnsLookup(request) => self.lookups.handle_query(node, request),
             InputKind::Discovery(event) => self.discovery.handle_event(event, node, self.files.directory()),
             InputKind::Reachability(event) => self.reach.handle_event(event, &self.shared, node),
@@ -294,12 +295,12 @@ impl Driver {
     }
 
     /// Gives the Node the wall-clock time. Call it before a command, which may sign something.
-    pub fn read_wall_clock(&mut self) {
+    pub(crate) fn read_wall_clock(&mut self) {
         self.node.clock_mut().handle_wall_clock(clock::unix_s(), clock::now());
     }
 
     /// Carries out everything that the last input or command has caused, including changes to the host.
-    pub async fn apply_changes(&mut self) {
+    pub(crate) async fn apply_changes(&mut self) {
         self.reach.drain_stun(&self.shared, &mut self.node);
         self.apply_host().await;
         if self.firewall.refresh(self.firewall_needs(), &self.host, &mut self.node) {
@@ -342,11 +343,23 @@ impl Driver {
         self.host.firewall_needs(self.shared.udp.port(), stream_port)
     }
 
-    /// The next event. Take all of them after [`Driver::apply_changes`], until one is [`Event::Ended`].
-    pub fn poll_event(&mut self) -> Option<Event> {
-        self.events
-            .pop_front()
-            .or_else(|| self.rotation.is_agreed().then_some(Event::Ended(Shutdown::NewKeys)))
+    /// The next event. Take all of them after [`Driver::apply_changes`].
+    pub(crate) fn poll_event(&mut self) -> Option<Event> {
+        self.events.pop_front()
+    }
+
+    /// Ends the control loop after the current input.
+    pub fn stop(&mut self, shutdown: Shutdown) {
+        self.stop = Some(shutdown);
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.stop.is_some()
+    }
+
+    /// Why the node cannot continue.
+    pub(crate) fn ending(&self) -> Option<Shutdown> {
+        self.stop.or(self.rotation.is_agreed().then_some(Shutdown::NewKeys))
     }
 
     /// The configuration that was applied last.
@@ -451,7 +464,7 @@ impl Driver {
 
     /// Carries out the Node's outputs until it waits. State is written before the next output is taken, so later outputs
     /// may rely on it.
-    pub fn drain_outputs(&mut self) {
+    pub(crate) fn drain_outputs(&mut self) {
         let mut has_packets = false;
         loop {
             match self.node.poll_output(clock::now()) {

@@ -19,8 +19,9 @@ use wire::service::Version;
 use super::limits::ENROLMENT_GRACE;
 use super::{Error, Result};
 use crate::dial::Dialer;
-use crate::driver::{Driver, Event, Interface, Launch, Member, Opened, Progress, Shutdown, StartParams};
-use crate::stack::{self, Stack, StackDevice};
+use crate::driver::{Driver, Event, Launch, Member, Progress, Shutdown, StartParams};
+use crate::engine::{self, Extension};
+use crate::stack::{Stack, StackDevice};
 use crate::store::{IN_MEMORY, StoreError};
 
 /// Sends commands to the thread. It does not keep the node running.
@@ -177,23 +178,29 @@ async fn run(
         Ok(started) => started,
         Err(error) => return drop(ready.send(Err(error))),
     };
-    let mut ready = Some(ready);
-    let mut ending = driver.node.status().view(clock::now()).is_revoked.then_some(Ending::Revoked);
-    while ending.is_none() {
-        ending = serve_next(&mut driver, commands, &stack, &mut ready).await;
+
+    let mut program = Program { commands, stack, ready: Some(ready), ending: Ending::Stopped };
+    if driver.node.status().view(clock::now()).is_revoked {
+        program.end(Ending::Revoked, &mut driver);
     }
-    if ending == Some(Ending::Revoked) {
-        failure.get_or_init(|| Failure::Revoked);
-    }
-    if is_in_memory && ending == Some(Ending::Stopped) {
-        // The keys end here, so free the name and the address. A founder cannot leave.
-        let _is_founder = driver.node.leave(false, clock::now());
-    }
-    let erases_keys = ending == Some(Ending::Left) && !is_in_memory;
-    let shutdown = if erases_keys { Shutdown::Leave } else { Shutdown::Down };
+    engine::run(&mut driver, &mut program).await;
+
+    let shutdown = match program.ending {
+        Ending::Revoked => {
+            failure.get_or_init(|| Failure::Revoked);
+            Shutdown::Down
+        }
+        Ending::Stopped if is_in_memory => {
+            // The keys end here, so free the name and the address. A founder cannot leave.
+            let _is_founder = driver.node.leave(false, clock::now());
+            Shutdown::Down
+        }
+        Ending::Left if !is_in_memory => Shutdown::Leave,
+        Ending::Stopped | Ending::Left => Shutdown::Down,
+    };
     if let Err(error) = driver.close(shutdown).await.finish() {
-        tracing::error!("{error:#}");
-        failure.get_or_init(|| Failure::System(crate::CallError::from(error).message));
+        tracing::error!("{error}");
+        failure.get_or_init(|| Failure::System(error.message));
     }
 }
 
@@ -202,9 +209,8 @@ async fn become_member(
     may_be_admitted: &Cell<bool>,
 ) -> Result<(Member<StackDevice>, Stack)> {
     let is_joining = matches!(params.launch, Launch::Join(_));
-    let (device, stack) = stack::open().map_err(|error| Error::of_start(error.into()))?;
-    let interface = Interface::userspace(device, stack.clone());
-    let opened = Opened::open(params, stack.host(), |_, _| Ok(interface)).await.map_err(Error::of_start)?;
+    let (opened, stack) = engine::open_in_userspace(params).await.map_err(Error::of_start)?;
+
     let on_progress = |step: &Progress| {
         // An answer over a stream is not reported.
         if matches!(step, Progress::Answered(_) | Progress::Dialling(_)) {
@@ -224,42 +230,59 @@ enum Ending {
     Revoked,
 }
 
-/// Handles one input or command. Returns `None` if the node continues.
-async fn serve_next(
-    driver: &mut Driver,
-    commands: &mut mpsc::UnboundedReceiver<Command>,
-    stack: &Stack,
-    ready: &mut Option<Ready>,
-) -> Option<Ending> {
-    driver.apply_changes().await;
-    while let Some(event) = driver.poll_event() {
+/// The program's part of the control loop.
+struct Program<'a> {
+    commands: &'a mut mpsc::UnboundedReceiver<Command>,
+    stack: Stack,
+    /// `None` once the node is ready.
+    ready: Option<Ready>,
+    ending: Ending,
+}
+
+impl Program<'_> {
+    fn end(&mut self, ending: Ending, driver: &mut Driver) {
+        self.ending = ending;
+        driver.stop(Shutdown::Down);
+    }
+}
+
+impl Extension for Program<'_> {
+    type Input = Command;
+
+    async fn wait(&mut self) -> Command {
+        // Even a cancelled start becomes ready first, because leaving needs a session.
+        if self.ready.is_some() {
+            return std::future::pending().await;
+        }
+        self.commands.recv().await.unwrap_or(Command::Stop)
+    }
+
+    async fn handle(&mut self, command: Command, driver: &mut Driver) {
+        match command {
+            Command::Call(call) => call(driver),
+            Command::Withdraw(withdrawal) => withdraw(driver, withdrawal).await,
+            Command::Leave(reply) => {
+                let left = driver.leave(false).map_err(Error::of_call);
+                if left.is_ok() {
+                    self.end(Ending::Left, driver);
+                }
+                drop(reply.send(left));
+            }
+            Command::Stop => self.end(Ending::Stopped, driver),
+        }
+    }
+
+    fn handle_event(&mut self, event: Event, driver: &mut Driver) {
         match event {
-            Event::Ready => drop(ready.take().map(|ready| ready.send(Ok((stack.clone(), driver.dialer()))))),
-            Event::Ended(_) => return Some(Ending::Stopped),
-            Event::Node(overlay::Event::SelfRevoked) => return Some(Ending::Revoked),
+            Event::Ready => {
+                if let Some(ready) = self.ready.take() {
+                    drop(ready.send(Ok((self.stack.clone(), driver.dialer()))));
+                }
+            }
+            Event::Node(overlay::Event::SelfRevoked) => self.end(Ending::Revoked, driver),
             Event::Node(_) | Event::Tables | Event::DeviceGone(_) => {}
         }
     }
-    tokio::select! {
-        input = driver.wait() => driver.handle(input).await,
-        // Even a cancelled start becomes ready first, because leaving needs a session.
-        command = commands.recv(), if ready.is_none() => match command {
-            Some(Command::Call(call)) => {
-                driver.read_wall_clock();
-                call(driver);
-            }
-            Some(Command::Withdraw(withdrawal)) => withdraw(driver, withdrawal).await,
-            Some(Command::Leave(reply)) => {
-                driver.read_wall_clock();
-                let left = driver.leave(false).map_err(Error::of_call);
-                let ending = left.is_ok().then_some(Ending::Left);
-                drop(reply.send(left));
-                return ending;
-            }
-            Some(Command::Stop) | None => return Some(Ending::Stopped),
-        },
-    }
-    None
 }
 
 async fn withdraw(driver: &mut Driver, Withdrawal { name, version, acceptor }: Withdrawal) {

@@ -105,7 +105,7 @@ impl Network {
 }
 
 fn build_programs() {
-    fs::write("/run/look-up.c", include_str!("../../netns-tests/clients/look-up.c")).unwrap();
+    fs::write("/run/look-up.c", include_str!("../../netns-tests/look-up.c")).unwrap();
     run("gcc", "-o /run/glibc /run/look-up.c");
     run("musl-gcc", "-static -o /run/musl /run/look-up.c");
 }

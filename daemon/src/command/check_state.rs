@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use hopmesh::store::{self, Damage, Found};
+use hopmesh::engine::offline::{self, Damage, Found};
 use platform::advice::{ROOT, restrict_access};
 use platform::doctor::advice::CHECK_DISK;
 use platform::outcome::Outcome;
@@ -44,7 +44,7 @@ pub(super) fn check(path: &Path, user: Option<u32>) -> Outcome {
         );
     }
     let facts = |free, files| DirectoryFacts { path: path_text.clone(), mode, owner, user, free, files };
-    match store::survey(path) {
+    match offline::survey(path) {
         Ok(files) => judge(&facts(inspect::free_space(path).ok(), files)),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && effective_uid() != 0 => {
             let outcome = judge(&facts(None, vec![]));

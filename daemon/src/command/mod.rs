@@ -19,6 +19,7 @@ use clap::{Parser, Subcommand};
 use cmdline::arguments::{LeaveArguments, Standalone};
 use cmdline::{Context, Failure, Global};
 
+use hopmesh::engine::CallError;
 use start::Start;
 
 /// The daemon of Hopmesh, a peer-to-peer mesh VPN. Use `hopmesh` to control it.
@@ -83,7 +84,7 @@ fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) ->
     match command {
         Command::Start(start) => start.run(context, err),
         Command::Prepare(start) => start.prepare(context, err),
-        Command::Service(_) if !hopmesh::driver::is_member(&context.paths.state_dir) => Ok(()),
+        Command::Service(_) if !hopmesh::engine::offline::is_member(&context.paths.state_dir) => Ok(()),
         Command::Service(start) => start.run(context, err),
         Command::Leave(LeaveArguments { force }) => offline::leave(context, force),
         Command::OpenExit => offline::open_exit(context),
@@ -102,4 +103,9 @@ fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) ->
 fn block_on<T, E: Into<Failure>>(work: impl Future<Output = Result<T, E>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(anyhow::Error::from)?.block_on(work).map_err(Into::into)
+}
+
+/// The failure of a command for an error of the node, with its remedy.
+fn failed(error: CallError) -> Failure {
+    Failure::Failed(error.to_string())
 }

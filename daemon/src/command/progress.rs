@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use hopmesh::driver::Progress;
+use hopmesh::engine::Progress;
 
 /// Erases the line from the cursor on (ECMA-48, EL).
 const ERASE: &str = "\x1b[K";

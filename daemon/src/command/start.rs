@@ -10,15 +10,14 @@ use cmdline::arguments::{JoinArguments, UpArguments};
 use cmdline::configuration::ConfigFile;
 use cmdline::ready::{self, Change, Prepared};
 use cmdline::{Context, Failure, input};
-use hopmesh::driver::{self, Launch};
-use hopmesh::host;
-use hopmesh::store::StateDirectory;
+use futures_util::TryFutureExt;
+use hopmesh::engine::{Launch, offline};
 use platform::advice::{ROOT, WITH_PRIVILEGES};
-use platform::{file, process, service, system_host};
+use platform::{file, process, service};
 use wire::Invite;
 
 use super::progress::ProgressLine;
-use super::{block_on, log};
+use super::{block_on, failed, log};
 use crate::launch::{self, FIRST_INVITE_LIFETIME, LaunchParams};
 
 /// The commands that start a node. They accept `--foreground` because `hopmesh` passes it on. With it, `join` fails if
@@ -39,12 +38,14 @@ impl Start {
         let (Self::Up(UpArguments { start, .. }) | Self::Join(JoinArguments { start, .. })) = &self;
         context.prepare_start(start.userspace)?;
         let invite = self.select_network(context, err)?;
-        let is_member = driver::is_member(&context.paths.state_dir);
+        let is_member = offline::is_member(&context.paths.state_dir);
         if is_member
             && matches!(&self, Self::Join(join) if !join.start.foreground)
             && let Some(status) = running_status(context)?
         {
-            invite.map_or(Ok(()), |invite| driver::check_member_of(&context.paths.state_dir, &invite))?;
+            invite
+                .map_or(Ok(()), |invite| offline::check_member_of(&context.paths.state_dir, &invite))
+                .map_err(failed)?;
             ready::require_membership(context, &status)?;
             return ready::announce(context, status, None, Change::Nothing);
         }
@@ -82,13 +83,12 @@ impl Start {
         let invite = self.select_network(context, err)?;
         let network = context.network().to_owned();
         let state_dir = &context.paths.state_dir;
-        let is_new = !driver::is_member(state_dir);
+        let is_new = !offline::is_member(state_dir);
         let is_private = matches!(&self, Self::Up(up) if !up.open);
         let first_invite_s = (is_new && is_private).then_some(FIRST_INVITE_LIFETIME.as_secs());
         if is_new {
             // If this machine was a member before, the directory still belongs to the service's user.
-            StateDirectory::take_over(state_dir)
-                .map_err(|error| anyhow::Error::from(hopmesh::CallError::from(error)))?;
+            offline::take_over(state_dir).map_err(failed)?;
             let params = self.params(invite, context)?;
             log::start(log::only_problems(params.settings.log.level))?;
             let mut line = ProgressLine::new(self.title(context, false), err);
@@ -96,7 +96,7 @@ impl Start {
             drop(line);
             save_proxy(state_dir, err);
         } else {
-            invite.map_or(Ok(()), |invite| driver::check_member_of(state_dir, &invite))?;
+            invite.map_or(Ok(()), |invite| offline::check_member_of(state_dir, &invite)).map_err(failed)?;
             if !service::is_active(&network) {
                 clean_up_foreground_run(state_dir)?;
                 save_proxy(state_dir, err);
@@ -113,13 +113,13 @@ impl Start {
     ) -> Result<Option<Invite>, Failure> {
         let invite = match self {
             Self::Up(_) => input::forget_invite().map(|()| None)?,
-            Self::Join(join) => join.read_invite(driver::is_member(&context.paths.state_dir), err)?,
+            Self::Join(join) => join.read_invite(offline::is_member(&context.paths.state_dir), err)?,
         };
         match &invite {
             Some(invite) if context.global.network.is_none() => {
                 context.select_network(invite.network_name.as_str());
             }
-            None if matches!(self, Self::Join(_)) && !driver::is_member(&context.paths.state_dir) => {
+            None if matches!(self, Self::Join(_)) && !offline::is_member(&context.paths.state_dir) => {
                 let advice = "run `hopmesh invite` on an admin's machine, and paste its output here, or set HOPMESH_INVITE";
                 return Err(Failure::Usage(format!("no invite: {advice}")));
             }
@@ -199,14 +199,14 @@ fn running_status(context: &Context<'_>) -> Result<Option<api::StatusReply>, Fai
 /// the service has no permission to do so.
 fn clean_up_foreground_run(state_dir: &Path) -> Result<(), Failure> {
     if state_dir.metadata().is_ok_and(|metadata| file::owner(state_dir, &metadata) == 0) {
-        block_on(host::restore_host(&mut *system_host(), state_dir, true))?;
+        block_on(offline::restore_host(state_dir, true).map_err(failed))?;
     }
     Ok(())
 }
 
 /// Only warns about a failure, because a full disk must not keep a member from starting.
 fn save_proxy(state_dir: &Path, err: &mut dyn Write) {
-    let warning = match driver::save_proxy(state_dir) {
+    let warning = match offline::save_proxy(state_dir) {
         Ok(false) => return,
         Ok(true) => "saved the proxy's password for the service, which sends it unencrypted in any network that blocks UDP; \
             to remove it, start the node with an empty HTTPS_PROXY"

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hopmesh::{CallError, CallErrorKind};
+use hopmesh::engine::{CallError, CallErrorKind};
 use tonic::{Code, Status};
 use wire::Name;
 use wire::service::Protocol;

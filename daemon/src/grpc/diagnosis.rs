@@ -6,7 +6,7 @@ mod status;
 
 use std::time::Duration;
 
-use hopmesh::driver::Driver;
+use hopmesh::engine::Driver;
 use overlay::{CommandError, Selected};
 use platform::clock;
 use tonic::{Request, Response, Status};
@@ -27,7 +27,9 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
     async fn status(&self, call: Request<api::StatusRequest>) -> Reply<api::StatusReply> {
         let api::StatusRequest { former_members } = call.into_inner();
         let status = if self.is_viewer { viewers::visible_status } else { status };
-        self.with_daemon(move |daemon| Ok(status(daemon, former_members))).await.map(Response::new)
+        self.with_daemon(move |daemon, driver| Ok(status(daemon, driver, former_members)))
+            .await
+            .map(Response::new)
     }
 
     async fn metrics(&self, _: Request<api::MetricsRequest>) -> Reply<api::MetricsReply> {
@@ -37,11 +39,11 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
 
     async fn history(&self, call: Request<api::HistoryRequest>) -> Reply<api::HistoryReply> {
         let selector = call.into_inner().machine.map(parse_node).transpose()?;
-        let samples = self.with_daemon(move |daemon| {
-            let machine = selector.map(|selector| daemon.driver.node.presence().select_machine(&selector));
+        let samples = self.with_daemon(move |daemon, driver| {
+            let machine = selector.map(|selector| driver.node.presence().select_machine(&selector));
             let machine = machine.transpose().map_err(convert::status)?.map(Into::into);
             let now = clock::now();
-            Ok(daemon.history.samples(machine, &history::read(&daemon.driver, now), clock::unix_s(), now))
+            Ok(daemon.history.samples(machine, &history::read(driver, now), clock::unix_s(), now))
         });
         Ok(Response::new(api::HistoryReply { samples: samples.await? }))
     }

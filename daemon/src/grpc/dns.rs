@@ -1,7 +1,7 @@
 //! The `Dns` service of the API.
 
-use hopmesh::driver::Driver;
-use hopmesh::host::DnsEntryView;
+use hopmesh::engine::DnsEntryView;
+use hopmesh::engine::Driver;
 use platform::clock;
 use policy::dns::{Change, DnsError, DomainName, Value};
 use tonic::{Request, Response};
@@ -57,7 +57,7 @@ impl ControlThread {
             let zone = driver.settings().dns.zone(driver.node.naming().zone().network.as_str());
             let change = parse(&zone).map_err(invalid)?;
             let (name, is_record) = match &change {
-                Change::Add(name, _) if !name.in_zone().is_none_or(hopmesh::dns::is_answerable) => {
+                Change::Add(name, _) if !name.in_zone().is_none_or(hopmesh::engine::is_answerable) => {
                     let name = name.full(&zone);
                     return Err(invalid(format!(
                         "{name} could capture a name of another network: choose another"

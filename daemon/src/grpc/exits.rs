@@ -1,6 +1,6 @@
 //! The `Exits` service of the API.
 
-use hopmesh::driver::Report;
+use hopmesh::engine::Report;
 use overlay::{ExitState, ExitView, Node};
 use tokio::sync::oneshot;
 use tonic::{Request, Response};

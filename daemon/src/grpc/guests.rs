@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use hopmesh::driver::{Driver, Report};
+use hopmesh::engine::{Driver, Report};
 use overlay::fastpath::GUEST_MTU;
 use overlay::{GuestRequest, HostedGuest, PortMappingView, RouteState, RouteView, ZoneGuest};
 use platform::clock;
@@ -51,10 +51,10 @@ impl api::guests_server::Guests for ControlThread {
         let guest = parse_guest(call.get_ref())?;
         let full_tunnel = call.get_ref().full_tunnel;
         // The caller gets its answer when the guest has an address.
-        let added = self.ask(move |daemon, reply| {
+        let added = self.ask(move |daemon, driver, reply| {
             let until = clock::now() + ADDRESS_TIMEOUT;
             let new = NewGuest { name: guest.name.clone(), full_tunnel, until, reply };
-            match add(&mut daemon.driver, guest, full_tunnel) {
+            match add(driver, guest, full_tunnel) {
                 Ok(()) => daemon.new_guests.0.push(new),
                 Err(error) => drop(new.reply.send(Err(error))),
             }

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use hopmesh::proxy::Callers;
+use hopmesh::engine::Callers;
 use overlay::{Node, WhoIs};
 use tonic::{Request, Response, Status};
 use wire::NodeId;

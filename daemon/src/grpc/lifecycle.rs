@@ -1,6 +1,6 @@
 //! The service `Daemon` of the API: reloading, stopping and leaving.
 
-use hopmesh::driver::Shutdown;
+use hopmesh::engine::Shutdown;
 use tonic::{Request, Response};
 
 use super::Reply;
@@ -10,18 +10,18 @@ use crate::control_thread::ControlThread;
 #[tonic::async_trait]
 impl api::daemon_server::Daemon for ControlThread {
     async fn reload(&self, _: Request<api::ReloadRequest>) -> Reply<api::ReloadReply> {
-        self.ask(|daemon, answer| daemon.reload.request(Some(answer))).await.map(Response::new)
+        self.ask(|daemon, _, answer| daemon.reload.request(Some(answer))).await.map(Response::new)
     }
 
     async fn down(&self, _: Request<api::DownRequest>) -> Reply<api::DownReply> {
-        self.ask(|daemon, answer| daemon.end(Shutdown::Down, Some(answer))).await?;
+        self.ask(|daemon, driver, answer| daemon.end(Shutdown::Down, Some(answer), driver)).await?;
         Ok(Response::new(api::DownReply {}))
     }
 
     async fn leave(&self, call: Request<api::LeaveRequest>) -> Reply<api::LeaveReply> {
         let api::LeaveRequest { force } = call.into_inner();
-        let left = self.ask(move |daemon, answer| match daemon.driver.leave(force) {
-            Ok(()) => daemon.end(Shutdown::Leave, Some(answer)),
+        let left = self.ask(move |daemon, driver, answer| match driver.leave(force) {
+            Ok(()) => daemon.end(Shutdown::Leave, Some(answer), driver),
             Err(error) => drop(answer.send(Err(status(error)))),
         });
         left.await.map(|()| Response::new(api::LeaveReply {}))

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use hopmesh::driver::{Driver, Rotated};
+use hopmesh::engine::{Driver, Rotated};
 use overlay::{AdmissionView, CommandError, InviteRequest, Node, RoleChange, Selected};
 use platform::clock;
 use tonic::{Request, Response, Status};
@@ -83,9 +83,8 @@ impl api::membership_server::Membership for ControlThread {
         let api::RenameRequest { name, node } = call.into_inner();
         let node = node.map(parse_node).transpose()?;
         let name = name.parse().map_err(invalid)?;
-        let renamed = self.ask(move |daemon, answer| {
-            daemon.renaming.start(&mut daemon.driver, node.as_deref(), name, answer)
-        });
+        let renamed = self
+            .ask(move |daemon, driver, answer| daemon.renaming.start(driver, node.as_deref(), name, answer));
         renamed.await.map(Response::new)
     }
 

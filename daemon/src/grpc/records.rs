@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use api::RecordChangeKind;
 use futures_util::stream::{iter, try_unfold};
-use hopmesh::driver::Driver;
+use hopmesh::engine::Driver;
 use overlay::{AppRecord, AppRecordError, AppRecords, Node};
 use platform::clock;
 use tokio::sync::mpsc::{self, error::SendTimeoutError};

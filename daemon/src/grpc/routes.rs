@@ -1,6 +1,6 @@
 //! The `Routes` service of the API.
 
-use hopmesh::net::Network;
+use hopmesh::engine::Network;
 use ipnet::IpNet;
 use overlay::{RouteState, RouteView, RouterView, Selected};
 use tonic::{Request, Response, Status};

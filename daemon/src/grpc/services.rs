@@ -11,7 +11,7 @@ mod zone;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use hopmesh::driver::{Driver, ZoneWatch};
+use hopmesh::engine::{Driver, ZoneWatch};
 use overlay::{HealthCheck, PublishedService, Sharing, Target, Zone};
 use tonic::{Request, Response, Status};
 use wire::Name;

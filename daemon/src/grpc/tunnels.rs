@@ -63,7 +63,7 @@ impl TunnelService {
     async fn tunnels(&self, allow: Vec<String>) -> Result<Tunnels, Status> {
         let caller = self.caller;
         self.thread
-            .with_daemon(move |daemon| Ok(daemon.local_proxy.tunnels(&daemon.driver, caller, allow)?))
+            .with_daemon(move |daemon, driver| Ok(daemon.local_proxy.tunnels(driver, caller, allow)?))
             .await
     }
 }

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use hopmesh::driver::{Driver, Pending, Pong};
-use hopmesh::{CallError, CallErrorKind};
+use hopmesh::engine::{CallError, CallErrorKind};
+use hopmesh::engine::{Driver, Pending, Pong};
 use platform::advice::{ROOT, USE_PRIVILEGES};
 use tonic::Status;
 use wire::Admission;
 use wire::limiter::{Rate, TokenBucket};
 
-use crate::main_loop::Daemon;
+use crate::daemon::Daemon;
 
 /// Calls of one viewer: enough for a script that looks up every machine of an office.
 const USER_CALLS: Rate = Rate::per_second(20, 200);
@@ -101,10 +101,10 @@ pub(super) fn start_ping(
 }
 
 /// The part of the status that viewers see. A new field stays hidden until it is listed here.
-pub(super) fn visible_status(daemon: &Daemon, former_members: bool) -> api::StatusReply {
-    let full = super::status(daemon, former_members);
+pub(super) fn visible_status(daemon: &Daemon, driver: &Driver, former_members: bool) -> api::StatusReply {
+    let full = super::status(daemon, driver, former_members);
     let mut network = full.network;
-    if daemon.driver.node.claims().roles.admission != Admission::Private {
+    if driver.node.claims().roles.admission != Admission::Private {
         // The link of an open network follows from its ID.
         network.get_or_insert_default().id.clear();
     }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{iter, try_unfold};
-use hopmesh::dns::{ClusterData, ClusterNames};
-use hopmesh::net::Network;
+use hopmesh::engine::Driver;
+use hopmesh::engine::Network;
+use hopmesh::engine::{ClusterData, ClusterNames};
 use platform::clock;
 use platform::vwire::VwireDevice;
 use tokio::time::{sleep, timeout};
@@ -15,7 +16,7 @@ use super::convert::{invalid, shutting_down};
 use super::guests::ADDRESS_TIMEOUT;
 use super::{Replies, Reply};
 use crate::control_thread::ControlThread;
-use crate::main_loop::Daemon;
+use crate::daemon::Daemon;
 use crate::vwires::limits::{CLOSE_WAIT, CONTEXT_LENGTH_MAX, OPEN_INTERVAL, POLICY_TIMEOUT};
 use crate::vwires::{Owner, Terms};
 
@@ -31,14 +32,14 @@ impl api::wires_server::Wires for VwireService {
         platform::vwire::check_supported().map_err(|error| Status::failed_precondition(error.to_string()))?;
         let is_guest = call.get_ref().role() == api::WireRole::Guest;
         let terms = Terms::parse(call.into_inner(), self.caller)?;
-        let opened = self.retry(POLICY_TIMEOUT, move |daemon| {
-            if matches!(daemon.driver.network(), Network::Stack(_)) {
+        let opened = self.retry(POLICY_TIMEOUT, move |daemon, driver| {
+            if matches!(driver.network(), Network::Stack(_)) {
                 return Err(Status::failed_precondition(
                     "wires need a node with a TUN device: run it without --userspace",
                 ));
             }
-            let port = daemon.vwires.open(terms, &mut daemon.driver.node, clock::now())?;
-            daemon.settle();
+            let port = daemon.vwires.open(terms, &mut driver.node, clock::now())?;
+            hopmesh::engine::settle(driver, daemon);
             port.map(|port| Ok((port, daemon.vwires.describe_port(port)?))).transpose()
         });
         let undecided =
@@ -58,7 +59,7 @@ impl api::wires_server::Wires for VwireService {
             return Err(invalid(format!("a context has at most {CONTEXT_LENGTH_MAX} bytes")));
         }
         let caller = self.caller;
-        let attached = self.thread.with_daemon(move |daemon| {
+        let attached = self.thread.with_daemon(move |daemon, _| {
             let port = daemon.vwires.port_of(&id, caller)?;
             daemon.vwires.attach(port, device, context, internet)?;
             daemon.vwires.describe_port(port)
@@ -69,7 +70,7 @@ impl api::wires_server::Wires for VwireService {
     async fn renew(&self, call: Request<api::RenewWiresRequest>) -> Reply<api::RenewWiresReply> {
         let mut unknown = call.into_inner().ids;
         let caller = self.caller;
-        let renewed = self.thread.with_daemon(move |daemon| {
+        let renewed = self.thread.with_daemon(move |daemon, _| {
             let now = clock::now();
             unknown.retain(|id| !daemon.vwires.renew(id, caller, now));
             Ok(api::RenewWiresReply { unknown })
@@ -99,10 +100,10 @@ impl api::wires_server::Wires for VwireService {
     async fn close(&self, call: Request<api::CloseWireRequest>) -> Reply<api::CloseWireReply> {
         let id = call.into_inner().id;
         let caller = self.caller;
-        let closing = self.thread.with_daemon(move |daemon| {
+        let closing = self.thread.with_daemon(move |daemon, driver| {
             let Ok(port) = daemon.vwires.port_of(&id, caller) else { return Ok(None) };
             let closed = daemon.vwires.device_closed(port);
-            daemon.vwires.close(port, "it was closed on request", &mut daemon.driver.node);
+            daemon.vwires.close(port, "it was closed on request", &mut driver.node);
             Ok(closed)
         });
         if let Some(closed) = closing.await? {
@@ -116,7 +117,7 @@ impl api::wires_server::Wires for VwireService {
     async fn list(&self, call: Request<api::ListWiresRequest>) -> Reply<Self::ListStream> {
         let id = call.into_inner().id;
         let caller = self.caller;
-        let wires = self.thread.with_daemon(move |daemon| Ok(daemon.vwires.list(&id, caller))).await?;
+        let wires = self.thread.with_daemon(move |daemon, _| Ok(daemon.vwires.list(&id, caller))).await?;
         Ok(Response::new(Box::pin(iter(wires.into_iter().map(Ok)))))
     }
 
@@ -124,7 +125,7 @@ impl api::wires_server::Wires for VwireService {
 
     async fn watch(&self, _: Request<api::WatchWiresRequest>) -> Reply<Self::WatchStream> {
         let caller = self.caller;
-        let changes = self.thread.with_daemon(move |daemon| daemon.vwires.watch(caller)).await?;
+        let changes = self.thread.with_daemon(move |daemon, _| daemon.vwires.watch(caller)).await?;
         Ok(Response::new(Box::pin(try_unfold(changes, |mut changes| async {
             let ended = "the daemon is shutting down, or the client reads changes too slowly: watch again";
             let change = changes.recv().await.ok_or_else(|| Status::unavailable(ended))?;
@@ -138,7 +139,7 @@ impl VwireService {
     async fn with_addresses(&self, port: u32) -> Result<api::Wire, Status> {
         const WHY: &str =
             "no admin has assigned an IPv4 address to the guest: start an admin's machine, or remove guests";
-        let complete = self.retry(ADDRESS_TIMEOUT, move |daemon| {
+        let complete = self.retry(ADDRESS_TIMEOUT, move |daemon, _| {
             // The caller cannot renew the lease before it has the reply.
             let wire = daemon.vwires.describe_port(port)?;
             let id = wire.request.as_ref().map_or("", |request| &request.id);
@@ -148,8 +149,8 @@ impl VwireService {
         if let Some(wire) = complete.await? {
             return Ok(wire);
         }
-        let closed = self.thread.with_daemon(move |daemon| {
-            daemon.vwires.close(port, WHY, &mut daemon.driver.node);
+        let closed = self.thread.with_daemon(move |daemon, driver| {
+            daemon.vwires.close(port, WHY, &mut driver.node);
             Ok(())
         });
         closed.await.and(Err(Status::deadline_exceeded(WHY)))
@@ -159,7 +160,7 @@ impl VwireService {
     async fn retry<T: Send + 'static>(
         &self,
         duration: Duration,
-        work: impl FnOnce(&mut Daemon) -> Result<Option<T>, Status> + Clone + Send + 'static,
+        work: impl FnOnce(&mut Daemon, &mut Driver) -> Result<Option<T>, Status> + Clone + Send + 'static,
     ) -> Result<Option<T>, Status> {
         let until = clock::now() + duration;
         loop {

@@ -8,9 +8,9 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use hopmesh::dial::Dialer;
-use hopmesh::net::{Connection, Datagrams};
-use hopmesh::proxy::Callers;
+use hopmesh::engine::Callers;
+use hopmesh::engine::Dialer;
+use hopmesh::engine::{Connection, Datagrams};
 use platform::accounts::Accounts;
 use platform::{listeners, process};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use anyhow::anyhow;
-use hopmesh::net::Connection;
+use hopmesh::engine::Connection;
 use http_body_util::{Either, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{HOST, UPGRADE};

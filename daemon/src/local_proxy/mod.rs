@@ -1,7 +1,7 @@
 //! The ports through which programs of this machine reach the mesh: the proxy, and those of `forward` and `nc`.
 //!
 //! ```text
-//!  program ─▶ gate: who is it? ─▶ socks, http, or a fixed target ─▶ hopmesh::dial::Dialer ─▶ the mesh, or outside
+//!  program ─▶ gate: who is it? ─▶ socks, http, or a fixed target ─▶ hopmesh::engine::Dialer ─▶ the mesh, or outside
 //! ```
 //!
 //! They have their own thread, which starts with the first port. [`gate`] decides who may use them.
@@ -19,7 +19,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use anyhow::Context;
-use hopmesh::driver::Driver;
+use hopmesh::engine::Driver;
 use problem::Problem;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use hopmesh::net::Connection;
+use hopmesh::engine::Connection;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use wire::service::Protocol;
@@ -48,11 +48,11 @@ pub(super) async fn accept(listener: &TcpListener, gate: &Gate) -> (TcpStream, S
     }
 }
 
-/// Runs [`hopmesh::proxy::relay`] for the `stream` of a client, while its target may be reached that way.
+/// Runs [`hopmesh::engine::relay`] for the `stream` of a client, while its target may be reached that way.
 pub(super) async fn relay(client: &Client, stream: TcpStream, target: Connection) -> io::Result<()> {
     let diverted = client.diverted(&target);
     tokio::select! {
-        ended = hopmesh::proxy::relay(Connection::System(stream), target) => ended,
+        ended = hopmesh::engine::relay(Connection::System(stream), target) => ended,
         () = diverted => Err(io::ErrorKind::NetworkUnreachable.into()),
     }
 }

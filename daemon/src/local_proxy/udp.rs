@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use fast_socks5::{new_udp_header, parse_udp_request};
-use hopmesh::net::Datagrams;
+use hopmesh::engine::Datagrams;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

@@ -11,7 +11,7 @@ use overlay::{
 
 use super::event_counters::EventCounters;
 use super::exposition::Exposition;
-use hopmesh::{dns, proxy};
+use hopmesh::engine::{DnsCounters, ProxyCounters};
 
 /// Maximum number of peers with individual samples; those with the most traffic are included. A network can have
 /// thousands of nodes, and Prometheus stores seven series for each.
@@ -42,13 +42,13 @@ pub(crate) struct Observed<'a> {
     /// Counted events.
     pub(crate) events: &'a EventCounters,
     /// Counters of the DNS server; `None` if it is disabled.
-    pub(crate) dns: Option<dns::Counters>,
+    pub(crate) dns: Option<DnsCounters>,
     /// Services that are proxied to other hosts.
     pub(crate) proxied_services: usize,
     /// Their open connections, including UDP clients.
     pub(crate) proxied_connections: usize,
     /// Their totals since the start.
-    pub(crate) proxy: proxy::Counters,
+    pub(crate) proxy: ProxyCounters,
     /// Counters of wires.
     pub(crate) wires: VwireCounts,
     /// Services with a name in the network.
@@ -233,13 +233,13 @@ fn proxied_services(out: &mut Exposition, observed: &Observed<'_>) {
         .value(observed.proxied_services);
     out.gauge("hopmesh_proxied_connections", "Open connections of proxied services, including UDP clients.")
         .value(observed.proxied_connections);
-    let proxy::Counters { passed, refused, unreached } = observed.proxy;
+    let ProxyCounters { passed, refused, unreached } = observed.proxy;
     let help = "Connections of proxied services, by outcome: passed, refused because of a limit, or target unreachable.";
     out.counter("hopmesh_proxied_connections_total", help)
         .by("outcome", [("passed", passed), ("refused", refused), ("unreached", unreached)]);
 }
 
-fn dns(out: &mut Exposition, counters: &dns::Counters) {
+fn dns(out: &mut Exposition, counters: &DnsCounters) {
     out.counter("hopmesh_dns_queries_total", "Queries that were received.").value(counters.queries);
     let outcomes = [
         ("found", counters.found),

@@ -17,7 +17,7 @@ use wire::Name;
 
 use super::node::PEERS_MAX;
 use super::{EventCounters, Listener, Observed, VwireCounts, render, render_add_ons, serve};
-use hopmesh::dns::Counters;
+use hopmesh::engine::DnsCounters as Counters;
 use platform::clock;
 
 fn name(text: &str) -> Name {
@@ -114,7 +114,7 @@ fn text(peers: u64) -> String {
         dns: Some(Counters { queries: 8, forward_failed: 4, upstream_invalid: 5, ..Counters::default() }),
         proxied_services: 2,
         proxied_connections: 9,
-        proxy: hopmesh::proxy::Counters { passed: 40, refused: 7, unreached: 1 },
+        proxy: hopmesh::engine::ProxyCounters { passed: 40, refused: 7, unreached: 1 },
         wires: VwireCounts { ends: 2, rx_bytes: 70, tx_bytes: 80 },
         services: 3,
         problems: 1,

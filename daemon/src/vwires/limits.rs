@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hopmesh::driver::vwire_devices::ENDS_MAX;
+use hopmesh::engine::vwire_devices::ENDS_MAX;
 
 /// Length of an ID in bytes: room for a UUID with a prefix.
 pub(crate) const ID_LENGTH_MAX: usize = 64;

@@ -18,8 +18,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use hopmesh::driver::Shutdown;
-use hopmesh::driver::vwire_devices::{Attached, Counters, Devices, ENDS_MAX, Target, slot_of};
+use hopmesh::engine::Shutdown;
+use hopmesh::engine::vwire_devices::{Attached, Counters, Devices, ENDS_MAX, Target, slot_of};
 use overlay::{GuestRequest, Node};
 use platform::clock;
 use platform::descriptor_store::Inherited;

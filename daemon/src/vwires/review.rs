@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use hopmesh::driver::vwire_devices::{InternetAccess, slot_of};
+use hopmesh::engine::vwire_devices::{InternetAccess, slot_of};
 use overlay::{Node, VwirePath};
 use wire::NodeId;
 

@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
-use hopmesh::driver::vwire_devices::{Attached, slot_of};
+use hopmesh::engine::vwire_devices::{Attached, slot_of};
 use platform::descriptor_store::{DescriptorStore, Inherited, MemoryFile};
 use platform::vwire::VwireDevice;
 

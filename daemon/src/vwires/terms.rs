@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::WireRole;
-use hopmesh::driver::vwire_devices::InternetAccess;
+use hopmesh::engine::vwire_devices::InternetAccess;
 use minicbor::{Decode, Encode};
 use overlay::{Guest, VwireEnd};
 use platform::entropy;

@@ -103,7 +103,7 @@ fn short_names_yield_to_bare_local_names_and_overtake_a_fast_nxdomain() {
     nas.json(&["dns", "add", "printer", "A", "192.168.9.21"]);
     await_answer(&nas, &etc, "getent ahostsv4 printer", "192.168.9.21");
 
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/look-up.c");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/look-up.c");
     let program = nas.folder().join("look-up").display().to_string();
     for compiler in [&["gcc"][..], &["musl-gcc", "-static"]] {
         let _ = nas.run(&[compiler, &["-o", &program, source]].concat()).ok();

@@ -5,6 +5,7 @@
 //! threads have another. An echo loop is measured as a baseline: it shows the overhead of dnsperf and the kernel.
 
 #[path = "../world.rs"]
+#[expect(dead_code, reason = "only the server needs the ranges")]
 mod world;
 
 use std::fs;
@@ -12,10 +13,6 @@ use std::io::Write;
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
-
-use arc_swap::ArcSwap;
-use hopmesh::dns::{Dns, Domain, Forwarding};
 
 /// Number of nodes in the zone.
 const NODES: u16 = 1000;
@@ -41,20 +38,6 @@ fn main() {
         println!("dns: install dnsperf to measure it");
         return;
     }
-    let zone = zone();
-    let (v4, v6) = world::RANGES;
-    let ranges = (v4.parse().expect("the range is valid"), v6.parse().expect("the range is valid"));
-    let domain = Domain::new(&zone.network, "internal", ranges.0, ranges.1).expect("the domain is valid");
-    let address = "127.0.0.1:0".parse().expect("the literal is a valid address");
-    let mut dns = Dns::start(
-        Arc::new(ArcSwap::from_pointee(zone)),
-        domain,
-        tokio::sync::mpsc::channel(1).0,
-        Forwarding::default(),
-    )
-    .expect("the server must start");
-    dns.rebind([address], false);
-    let port = dns.addresses()[0].port();
     println!(
         "{:<28} {:>10} {:>14} {:>9} {:>9} {:>9}",
         "questions", "answers/s", "/s of a core", "p50 µs", "p99 µs", "lost"
@@ -62,11 +45,12 @@ fn main() {
     let turned_around = mirror();
     let questions = questions();
     measure("turned around", &questions[0].1, turned_around, MIRROR);
-    for (what, questions) in &questions {
-        measure(what, questions, port, "dns");
-    }
-    println!("{:?}", dns.counters());
-    dns.shutdown();
+    let counters = hopmesh::fuzz::with_dns_server(zone(), |port| {
+        for (what, questions) in &questions {
+            measure(what, questions, port, "dns");
+        }
+    });
+    println!("{counters:?}");
 }
 
 /// Starts a thread that echoes every query, and returns its port.

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::{Served, ask, hear, laptop, outcome, question, say, world};
 use crate::dns::{Dns, Domain, Forwarding, LookupRequest};
-use crate::{CallError, CallErrorKind};
+use crate::error::{CallError, CallErrorKind};
 
 const SERVFAIL: u8 = 2;
 const NXDOMAIN: u8 = 3;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hopmesh::driver::Reachability;
+use hopmesh::engine::Reachability;
 use overlay::{MeshNode, MeshView, Netcheck, PortMappingView, Why, WhyAttempt, describe_nat};
 use problem::Problem;
 use wire::{Dependence, NatProfile, NodeId, Ports};

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::stream::try_unfold;
-use hopmesh::driver::Driver;
-use hopmesh::driver::speedtest::{DURATION_MAX, Direction, PORT, Test};
-use hopmesh::net::Network;
+use hopmesh::engine::Driver;
+use hopmesh::engine::Network;
+use hopmesh::engine::speedtest::{DURATION_MAX, Direction, PORT, Test};
 use overlay::{CommandError, Selected};
 use platform::clock;
 use tonic::Status;

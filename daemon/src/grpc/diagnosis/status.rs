@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use hopmesh::driver::{FirewallView, Reachability};
-use hopmesh::proxy::ProxiedServiceView;
+use hopmesh::engine::Driver;
+use hopmesh::engine::ProxiedServiceView;
+use hopmesh::engine::{FirewallView, Reachability};
 use overlay::{Diversion, PathView, PeerState, PeerView, Presence, Remote, ShapingState, ShapingView};
 use platform::clock;
 use semver::Version;
@@ -13,17 +14,16 @@ use wire::address::ipv6_prefix;
 use wire::credential::Claims;
 use wire::record::MachineReport;
 
+use crate::daemon::Daemon;
 use crate::grpc::convert::{milliseconds, protocol, texts};
 use crate::grpc::exits::exits;
 use crate::grpc::guests::guests;
 use crate::grpc::membership::admission_state;
-use crate::main_loop::Daemon;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The status of this node and its peers, including revoked ones if `former_members` is set.
-pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply {
-    let driver = &daemon.driver;
+pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> api::StatusReply {
     let now = clock::now();
     let view = driver.node.status().view(now);
     let own = &view.own;
@@ -32,7 +32,7 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
     let peers = view.peers.iter().filter(|peer| former_members || peer.state != PeerState::Revoked);
     let api::ListExitsReply { exits, allow_lan, is_exit } = exits(&driver.node, &report);
     let firewall = driver.firewall().map(firewall);
-    let problems = daemon.problems(&view);
+    let problems = daemon.problems(driver, &view);
     let members = view.peers.iter().filter(|peer| peer.state != PeerState::Revoked);
     let reports = members
         .filter_map(|peer| Some((peer.name.as_str(), driver.node.presence().machine_report_of(peer.node)?)));
@@ -84,7 +84,7 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
         is_root_key_only_here: view.is_root_key_only_here,
         is_revoked: view.is_revoked,
         firewall,
-        is_userspace: daemon.driver.is_userspace(),
+        is_userspace: driver.is_userspace(),
         proxy: daemon.local_proxy.address().map(|address| address.to_string()),
     }
 }

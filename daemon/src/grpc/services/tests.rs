@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use hopmesh::driver::ZONES_MAX;
+use hopmesh::engine::ZONES_MAX;
 use overlay::{Instance, OwnershipBasis, ZoneNode, ZoneService};
 use tokio::sync::{broadcast, mpsc};
 use tonic::Code;

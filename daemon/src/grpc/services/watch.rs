@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use futures_util::stream::try_unfold;
-use hopmesh::driver::ZoneWatch;
+use hopmesh::engine::ZoneWatch;
 use overlay::{Zone, ZoneChange, changes};
 use tokio::sync::broadcast::error::RecvError;
 use tonic::Status;

@@ -45,7 +45,7 @@ pub const TARGETS: &[(&str, Body)] = &[
     ("content", record::content),
     ("control", message::control),
     ("datagram", datagram::datagram),
-    ("dns", hopmesh::dns::fuzz::message),
+    ("dns", hopmesh::fuzz::dns),
     ("enrolment", message::enrolment),
     ("filter", access::filter),
     ("handshake", message::handshake),

@@ -1,9 +1,6 @@
 //! Fuzzes the standard protocols that a node answers: STUN and DNS.
 
-use std::net::SocketAddr;
-use std::time::Instant;
-
-use hopmesh::reach::stun;
+use hopmesh::fuzz;
 
 use crate::corpus::Seed;
 
@@ -15,25 +12,7 @@ pub(crate) fn stun(bytes: &[u8]) -> bool {
     if let Some(length) = bytes.len().checked_sub(20).and_then(|length| u16::try_from(length).ok()) {
         datagram[2..4].copy_from_slice(&length.to_be_bytes());
     }
-    message(bytes) | message(&datagram)
-}
-
-fn message(bytes: &[u8]) -> bool {
-    let reported = stun::response_transaction(bytes).and_then(|id| stun::parse_response(bytes, id));
-    assert!(reported.is_none_or(|address| address.port() != 0 && !address.ip().is_multicast()));
-    let mut is_answered = false;
-    for (from, headers) in [("192.0.2.1:9", 28), ("[2001:db8::1]:9", 48)] {
-        let from: SocketAddr = from.parse().expect("the literal is valid");
-        let Some(answer) = stun::answer(bytes, from, &mut stun::budget(), Instant::now()) else { continue };
-        assert!(2 * (answer.len() + headers) <= bytes.len() + headers, "the answer amplifies the request");
-        let id = stun::response_transaction(&answer).expect("the answer is a response");
-        assert_eq!(id, bytes[8..20]);
-        let is_error = answer[..2] == [1, 0x11];
-        assert_eq!(stun::parse_response(&answer, id), (!is_error).then_some(from));
-        assert!(stun::response_transaction(bytes).is_none(), "a response must not get a response");
-        is_answered = true;
-    }
-    is_answered || reported.is_some()
+    fuzz::stun(bytes) | fuzz::stun(&datagram)
 }
 
 pub(crate) fn seeds() -> Vec<Seed> {
@@ -41,7 +20,7 @@ pub(crate) fn seeds() -> Vec<Seed> {
 }
 
 fn stun_seeds() -> Vec<Seed> {
-    let request = stun::request(TRANSACTION);
+    let request = fuzz::stun_request(TRANSACTION);
     let message = |kind: [u8; 2], attributes: &[(u16, &[u8])]| {
         let mut body = Vec::new();
         for (kind, value) in attributes {

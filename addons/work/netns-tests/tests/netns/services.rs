@@ -41,7 +41,7 @@ fn pods_reach_services_by_the_names_and_addresses_of_kubernetes() {
 }
 
 fn install_musl_client(network: &Machine, machine: &Booted) {
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../netns-tests/clients/look-up.c");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../netns-tests/look-up.c");
     let program = network.folder().join("look-up");
     let _ = network.run(&["musl-gcc", "-static", "-o", &program.display().to_string(), source]).ok();
     machine.put(&program, "/usr/bin/musl-look-up");
