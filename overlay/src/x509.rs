@@ -3,8 +3,11 @@
 //! Each has a fixed form, so a [`Signed`] is enough to build it again. A node verifies a certificate by building it, and
 //! never parses one. Signatures are deterministic (RFC 6979), and keys are derived from keys that the node already has.
 //!
-//! Must never change a byte of these forms: other nodes would reject the signatures. A test has their checksum.
+//! Must never change a byte of these forms: other nodes would reject the signatures. `x509/samples.pem` has frozen samples.
 //! A [`Signed`] does not name its form, so another form needs a new message in a new protocol revision.
+
+#[cfg(test)]
+mod samples;
 
 use crate::limits::{
     AUTHORITY_FIRST_DAY, AUTHORITY_LIFE_DAYS, CERTIFICATE_LIFE_DAYS, INTERMEDIATE_LIFE_DAYS,
