@@ -6,24 +6,18 @@
 //! Must never change a byte of these forms: other nodes would reject the signatures. `x509/samples.pem` has frozen samples.
 //! A [`Signed`] does not name its form, so another form needs a new message in a new protocol revision.
 
+mod form;
 #[cfg(test)]
 mod samples;
 
 use crate::limits::{
     AUTHORITY_FIRST_DAY, AUTHORITY_LIFE_DAYS, CERTIFICATE_LIFE_DAYS, INTERMEDIATE_LIFE_DAYS,
 };
+use form::Form;
 use p256::ecdsa::signature::Signer;
 use p256::ecdsa::{Signature, SigningKey};
 use p256::pkcs8::EncodePrivateKey;
-use rcgen::{
-    BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    GeneralSubtree, IsCa, Issuer, KeyUsagePurpose, NameConstraints, PublicKeyData, SanType,
-    SignatureAlgorithm,
-};
-use ring::digest::{SHA256, digest};
 use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
-use std::cell::Cell;
-use std::time::Duration;
 use wire::Name;
 use wire::certificate::{Authority, PublicKey, Signed};
 use wire::credential::verify_signature;
@@ -118,51 +112,21 @@ pub(crate) fn verify_authority(root: &[u8; 32], zone: &str, authority: &Authorit
 
 /// Signs a certificate for `key`. `None` if the zone is not ASCII.
 pub(crate) fn sign(zone: &str, level: Level<'_>, key: PublicKey, first_day: u16, by: &Key) -> Option<Signed> {
-    let made = Cell::new(None);
-    let sign = |message: &[u8]| {
-        let signature: Signature = by.0.sign(message);
-        made.set(<[u8; 64]>::try_from(&signature.to_bytes()[..]).ok());
-        Some(signature)
-    };
-    build(zone, level, &key, first_day, &sign)?;
-    Some(Signed { key, first_day, signature: made.get()?.into() })
+    let to_be_signed = Form { zone, level, key: &key, first_day }.to_be_signed()?;
+    let signature: Signature = by.0.sign(&to_be_signed);
+    let signature = <[u8; 64]>::try_from(&signature.to_bytes()[..]).ok()?;
+    Some(Signed { key, first_day, signature: signature.into() })
 }
 
 /// The certificate in DER; `None` unless its issuer has signed exactly this form.
 pub(crate) fn verify(zone: &str, level: Level<'_>, signed: &Signed) -> Option<Vec<u8>> {
+    let to_be_signed = Form { zone, level, key: &signed.key, first_day: signed.first_day }.to_be_signed()?;
+
     let issuer = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &issuer_key(level, &signed.key)[..]);
-    let repeat = |message: &[u8]| {
-        issuer.verify(message, &signed.signature[..]).ok()?;
-        Signature::from_slice(&signed.signature[..]).ok()
-    };
-    build(zone, level, &signed.key, signed.first_day, &repeat)
-}
+    issuer.verify(&to_be_signed, &signed.signature[..]).ok()?;
 
-type Sign<'a> = &'a dyn Fn(&[u8]) -> Option<Signature>;
-
-fn build(zone: &str, level: Level<'_>, key: &PublicKey, first_day: u16, sign: Sign<'_>) -> Option<Vec<u8>> {
-    let issuer_key = issuer_key(level, key);
-    let mut params = match level {
-        Level::Authority => issuer_params(zone, "CA", key, 1),
-        Level::Intermediate { .. } => issuer_params(zone, "admin", key, 0),
-        Level::Leaf { name, .. } => leaf_params(zone, name)?,
-    };
-    let issuer = match level {
-        Level::Authority | Level::Intermediate { .. } => issuer_params(zone, "CA", issuer_key, 1),
-        Level::Leaf { .. } => issuer_params(zone, "admin", issuer_key, 0),
-    };
-    let midnight = |day: u32| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(u64::from(day) * DAY_S);
-    params.not_before = midnight(first_day.into());
-    params.not_after = midnight(level.end_day(first_day));
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    params.use_authority_key_identifier_extension = true;
-    // Firefox rejects two certificates with the same issuer and serial number, so it covers all that can differ.
-    let name = if let Level::Leaf { name, .. } = level { name.as_str() } else { "" };
-    let end = level.end_day(first_day).to_be_bytes();
-    let serial = digest(&SHA256, &[&key[..], &first_day.to_be_bytes(), &end, name.as_bytes()].concat());
-    params.serial_number = Some(serial.as_ref()[..16].to_vec().into());
-    let issuer = Issuer::new(issuer, RcgenKey { key: issuer_key, sign });
-    Some(params.signed_by(&RcgenKey { key, sign }, &issuer).ok()?.der().to_vec())
+    let signature = Signature::from_slice(&signed.signature[..]).ok()?;
+    Some(form::certificate(&to_be_signed, &signature))
 }
 
 fn issuer_key<'a>(level: Level<'a>, own: &'a PublicKey) -> &'a PublicKey {
@@ -172,70 +136,10 @@ fn issuer_key<'a>(level: Level<'a>, own: &'a PublicKey) -> &'a PublicKey {
     }
 }
 
-/// The form of the CA and of intermediates. `path_length` is the number of CAs that may follow.
-fn issuer_params(zone: &str, role: &str, key: &PublicKey, path_length: u8) -> CertificateParams {
-    let mut subject = DistinguishedName::new();
-    // Networks with the same name, and the admins of one network, must have different subjects.
-    let hash: String =
-        digest(&SHA256, &key[..]).as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect();
-    subject.push(DnType::OrganizationName, "Hopmesh");
-    subject.push(DnType::OrganizationalUnitName, hash);
-    // A common name has at most 64 characters.
-    subject.push(DnType::CommonName, format!("Hopmesh {role} of {zone:.47}"));
-    let mut params = CertificateParams::default();
-    params.distinguished_name = subject;
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(path_length));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    params.name_constraints = Some(NameConstraints {
-        // A type of name without a constraint would be unrestricted. No mail goes to `invalid` (RFC 2606).
-        permitted_subtrees: vec![
-            GeneralSubtree::DnsName(zone.to_owned()),
-            GeneralSubtree::Rfc822Name("invalid".to_owned()),
-        ],
-        excluded_subtrees: vec![
-            GeneralSubtree::IpAddress(CidrSubnet::from_v4_prefix([0; 4], 0)),
-            GeneralSubtree::IpAddress(CidrSubnet::from_v6_prefix([0; 16], 0)),
-        ],
-    });
-    params
-}
-
-fn leaf_params(zone: &str, name: &Name) -> Option<CertificateParams> {
-    let mut params = CertificateParams::default();
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, name.as_str());
-    params.subject_alt_names = vec![SanType::DnsName(format!("{name}.{zone}").try_into().ok()?)];
-    params.is_ca = IsCa::ExplicitNoCa;
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    Some(params)
-}
-
-/// A public key for rcgen, which calls `sign` only for the issuer.
-struct RcgenKey<'a> {
-    key: &'a PublicKey,
-    sign: Sign<'a>,
-}
-
-impl PublicKeyData for RcgenKey<'_> {
-    fn der_bytes(&self) -> &[u8] {
-        &self.key[..]
-    }
-
-    fn algorithm(&self) -> &'static SignatureAlgorithm {
-        &rcgen::PKCS_ECDSA_P256_SHA256
-    }
-}
-
-impl rcgen::SigningKey for RcgenKey<'_> {
-    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
-        let signature = (self.sign)(message).ok_or(rcgen::Error::RemoteKeyError)?;
-        Ok(signature.to_der().as_bytes().to_vec())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ring::digest::{SHA256, digest};
 
     const ZONE: &str = "home.internal";
 
@@ -243,7 +147,7 @@ mod tests {
         ed25519_dalek::SigningKey::from_bytes(&[byte; 32])
     }
 
-    /// If this fails after an update of rcgen, restore the old encoding. Installed CAs and older nodes depend on it.
+    /// If this fails, restore the old encoding. Installed CAs and older nodes depend on it.
     #[test]
     fn the_forms_of_certificates_never_change() {
         let authority = derive_authority(&secret(1), ZONE).unwrap();

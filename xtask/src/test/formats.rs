@@ -14,9 +14,10 @@ const OLDEST: &str = "3b3775b";
 const TESTED: &str = "tests/compatibility/tested";
 /// Sources of formats without derived encodings: the protocols, the policy language, links, journals and the frame of
 /// state files.
-const HANDWRITTEN: [&str; 14] = [
+const HANDWRITTEN: [&str; 15] = [
     "wire/src/",
     "policy/src/",
+    "overlay/src/x509/form.rs",
     "addons/nsm/protocol/src/",
     "addons/share/src/link.rs",
     "addons/share/src/location.rs",
