@@ -25,7 +25,6 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
-use self::authority::Authority;
 use crate::access::Subject;
 use crate::clients::{self, Clients, Refusal};
 use crate::devices::{Device, Devices};
@@ -133,7 +132,7 @@ impl Lan {
 
     /// The certificate that devices with TLS must trust, in PEM.
     pub(crate) fn certificate(&self) -> Result<String> {
-        Ok(Authority::open(&self.authority)?.pem())
+        Ok(authority::open(&self.authority)?.pem())
     }
 
     fn wanted_listeners(&self) -> Vec<Listener> {
@@ -159,7 +158,7 @@ impl Lan {
     }
 
     fn listen(self: &Rc<Self>, listener: Listener) -> Result<JoinSet<()>> {
-        let acceptor = || Authority::open(&self.authority)?.acceptor(listener.address.ip());
+        let acceptor = || authority::acceptor(&authority::open(&self.authority)?, listener.address.ip());
         let tls = listener.has_tls.then(acceptor).transpose()?;
         let socket = sdk::bind(listener.address)?;
         tracing::info!("listening for devices on {}", listener.address);

@@ -43,6 +43,7 @@
 //! | enforce the access policy | [`GrantCache`] |
 //! | find and call other instances | [`Peers`], [`link`], [`listen_on_mesh`] |
 //! | answer the add-on's own commands | [`control`] |
+//! | serve TLS with a private certificate authority | [`tls`] |
 //! | print text from other machines | [`printable`], [`Table`], [`qr`] |
 //! | write a file that survives a crash | [`durable`] |
 //!
@@ -76,6 +77,8 @@ pub mod report;
 mod screen;
 mod table;
 mod text;
+#[cfg(target_os = "linux")]
+pub mod tls;
 
 #[cfg(target_os = "linux")]
 pub use arguments::parse;

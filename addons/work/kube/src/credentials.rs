@@ -1,21 +1,11 @@
 //! The token and the certificates with which one pod and the API recognise each other.
 
-use std::sync::Arc;
-
 use anyhow::Result;
 use data_encoding::{BASE64, HEXLOWER};
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
-};
+use sdk::tls::{Authority, Identity};
 use serde::{Deserialize, Serialize};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use work_model::{API_SERVICE, CLUSTER_DOMAIN, Key, cluster_address};
-
-/// Bytes in a line of PEM (RFC 7468, section 2).
-const PEM_LINE: usize = 48;
 
 /// The credentials of one pod. They are valid only at that pod's socket, so they need no expiry.
 #[derive(Clone, Serialize, Deserialize)]
@@ -51,43 +41,27 @@ impl Credentials {
     }
 
     pub(crate) fn acceptor(&self) -> Result<TlsAcceptor> {
-        let chain = vec![BASE64.decode(self.certificate.as_bytes())?.into()];
-        let key = PrivateKeyDer::Pkcs8(BASE64.decode(self.key.as_bytes())?.into());
-        #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is our only provider")]
-        let builder = ServerConfig::builder().with_no_client_auth();
-        Ok(Arc::new(builder.with_single_cert(chain, key)?).into())
+        let certificate = BASE64.decode(self.certificate.as_bytes())?;
+        let key = BASE64.decode(self.key.as_bytes())?;
+        Identity { key, certificate }.into_acceptor()
     }
 
-    /// Some clients, such as Erlang's, refuse a server's certificate that is its own authority.
     fn generate(account: &str) -> Result<Self> {
-        let signer = KeyPair::generate()?;
-        let mut authority = CertificateParams::default();
-        authority.distinguished_name.push(DnType::CommonName, "Hopmesh workloads");
-        authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-
-        let key = KeyPair::generate()?;
-        let mut server = CertificateParams::new([
-            cluster_address(API_SERVICE).to_string(),
+        let dns_names = [
             API_SERVICE.to_owned(),
             format!("{API_SERVICE}.default"),
             format!("{API_SERVICE}.default.svc"),
             format!("{API_SERVICE}.default.svc.{CLUSTER_DOMAIN}"),
-        ])?;
-        server.distinguished_name.push(DnType::CommonName, API_SERVICE);
-        server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        server.use_authority_key_identifier_extension = true;
+        ];
+        let authority = Authority::generate("Hopmesh workloads")?;
+        let server = authority.issue(API_SERVICE, cluster_address(API_SERVICE).into(), &dns_names)?;
+
         Ok(Self {
             account: account.into(),
             token: HEXLOWER.encode(&sdk::random::<16>()),
-            authority: pem(authority.self_signed(&signer)?.der()),
-            certificate: BASE64.encode(server.signed_by(&key, &Issuer::new(authority, signer))?.der()),
-            key: BASE64.encode(&key.serialize_der()),
+            authority: authority.pem(),
+            certificate: BASE64.encode(&server.certificate),
+            key: BASE64.encode(&server.key),
         })
     }
-}
-
-fn pem(certificate: &[u8]) -> String {
-    let lines: String = certificate.chunks(PEM_LINE).map(|line| BASE64.encode(line) + "\n").collect();
-    format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
 }
