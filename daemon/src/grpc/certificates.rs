@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use data_encoding::{BASE64, HEXUPPER};
+use data_encoding::HEXUPPER;
 use overlay::{CertificateError, Node};
+use pem::{EncodeConfig, LineEnding, Pem};
 use platform::clock;
 use ring::digest::{SHA256, digest};
 use tonic::{Request, Response, Status};
@@ -19,8 +20,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between two looks for a refusal. The driver signals only new certificates.
 const REFUSAL_INTERVAL: Duration = Duration::from_secs(1);
-/// Characters in a line of a PEM file (RFC 7468).
-const PEM_LINE_LENGTH: usize = 64;
 
 #[tonic::async_trait]
 impl api::certificates_server::Certificates for ControlThread {
@@ -106,6 +105,5 @@ pub(super) fn unavailable(error: CertificateError) -> Status {
 }
 
 fn pem(label: &str, der: &[u8]) -> String {
-    let lines: Vec<String> = der.chunks(PEM_LINE_LENGTH / 4 * 3).map(|chunk| BASE64.encode(chunk)).collect();
-    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
+    pem::encode_config(&Pem::new(label, der), EncodeConfig::new().set_line_ending(LineEnding::LF))
 }

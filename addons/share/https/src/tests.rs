@@ -51,7 +51,7 @@ impl Authority {
 }
 
 fn pem(label: &str, der: &[u8]) -> String {
-    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", data_encoding::BASE64.encode(der))
+    pem::encode(&pem::Pem::new(label, der))
 }
 
 #[test]
