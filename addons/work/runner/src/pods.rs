@@ -71,8 +71,8 @@ impl Pods {
             mount_remount(PODS, MountFlags::BIND | MountFlags::NOSUID | MountFlags::NODEV, "")?;
         }
         podman::configure()?;
-        for (unit, ..) in pods.bus.units(systemd::COMMANDS).await? {
-            pods.bus.stop(&unit).await?;
+        for unit in pods.bus.units(systemd::COMMANDS).await? {
+            pods.bus.stop(&unit.name).await?;
         }
         all_pods().for_each(|name| pods.supervise(&name));
         Ok(pods)

@@ -177,7 +177,22 @@ fn unit(task: &Task) -> String {
 
 pub(crate) type Properties = Vec<(&'static str, Variant<'static>)>;
 /// The name, description, three states, alias and path of a unit, and the ID, type and path of its job.
-type Unit = (String, String, String, String, String, String, OwnedObjectPath, u32, String, OwnedObjectPath);
+type ListedUnit =
+    (String, String, String, String, String, String, OwnedObjectPath, u32, String, OwnedObjectPath);
+
+/// A unit that systemd has loaded.
+pub(crate) struct Unit {
+    pub(crate) name: String,
+    path: OwnedObjectPath,
+    has_job: bool,
+}
+
+impl From<ListedUnit> for Unit {
+    fn from(listed: ListedUnit) -> Self {
+        let (name, _description, _load, _active, _sub, _alias, path, job_id, _job_type, _job_path) = listed;
+        Self { name, path, has_job: job_id != 0 }
+    }
+}
 
 /// Calls to systemd (org.freedesktop.systemd1(5)).
 pub(crate) struct Bus {
@@ -236,8 +251,8 @@ impl Bus {
         let wait = async {
             loop {
                 match self.units(unit).await?.pop() {
-                    Some((.., 1.., _, _)) => sleep(PROGRESS_INTERVAL).await,
-                    found => return Ok(found.map(|(.., path, _, _, _)| path)),
+                    Some(found) if found.has_job => sleep(PROGRESS_INTERVAL).await,
+                    found => return Ok(found.map(|found| found.path)),
                 }
             }
         };
@@ -248,7 +263,8 @@ impl Bus {
 
     pub(crate) async fn units(&self, pattern: &str) -> Result<Vec<Unit>> {
         let reply = self.manage("ListUnitsByPatterns", &(Vec::<&str>::new(), vec![pattern])).await?;
-        Ok(reply.body().deserialize()?)
+        let listed: Vec<ListedUnit> = reply.body().deserialize()?;
+        Ok(listed.into_iter().map(Unit::from).collect())
     }
 
     /// A property of a service.
