@@ -74,7 +74,13 @@ impl Claim {
     /// Shortens the problem until the claim fits into a record, or the problem is empty.
     pub(crate) fn truncate_problem(&mut self) {
         self.problem = self.problem.take().map(|text| text.chars().take(PROBLEM_MAX).collect());
-        while !fits(&*self) && self.problem.as_mut().and_then(String::pop).is_some() {}
+
+        while !fits(&*self) {
+            match &mut self.problem {
+                Some(text) if !text.is_empty() => text.pop(),
+                _ => return,
+            };
+        }
     }
 }
 

@@ -26,11 +26,18 @@ pub(super) fn template(id: &Id, workload: &Workload) -> (Value, Vec<Value>) {
             list.push(item);
         }
     }
+
     let mut main = Vec::new();
     let mut others = Vec::new();
     for one in &template.containers {
-        if one.role == Role::Main { &mut main } else { &mut others }.push(container(one, &mut volumes));
+        let exported = container(one, &mut volumes);
+        if one.role == Role::Main {
+            main.push(exported);
+        } else {
+            others.push(exported);
+        }
     }
+
     if let (Some(container), Some(first)) = (main.first_mut(), template.ports.first()) {
         let port = |port: &Port| json!({"containerPort": port.number, "protocol": protocol(port)});
         container.set("ports", template.ports.iter().map(port).collect::<Value>());
@@ -38,6 +45,7 @@ pub(super) fn template(id: &Id, workload: &Workload) -> (Value, Vec<Value>) {
             container.set("readinessProbe", json!({"httpGet": {"path": path, "port": first.number}}));
         }
     }
+
     let account =
         template.account.as_ref().map(|account| Id::from_key(Resource::ServiceAccount, account).name);
     let spec = json!({
