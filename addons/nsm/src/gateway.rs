@@ -2,7 +2,6 @@
 //!
 //! That manager owns the vwire and applies its own policy. After our restart, the client's next request finds the vwire again.
 
-use std::io::ErrorKind;
 use std::rc::Rc;
 
 use nsm_protocol::connection::monitor_connection_client::MonitorConnectionClient;
@@ -11,6 +10,7 @@ use nsm_protocol::networkservice::NetworkServiceRequest;
 use nsm_protocol::networkservice::network_service_client::NetworkServiceClient;
 use nsm_protocol::{Dialled, inode, path};
 use sdk::Options;
+use sdk::control::connect_error;
 use tokio::time::timeout;
 use tonic::{Result, Status};
 
@@ -106,12 +106,8 @@ impl Gateway {
 /// Connects to the manager of the network that `options` selects. `not_running` is the error message if there is none.
 pub(crate) async fn dial(options: &Options, not_running: String) -> Result<Dialled> {
     let path = options.socket(PROGRAM);
-    nsm_protocol::dial(&path).await.map_err(|error| {
-        if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) {
-            return Status::unavailable(not_running);
-        }
-        Status::unavailable(format!("cannot connect to {}: {error}", path.display()))
-    })
+    let explain = |error| Status::unavailable(format!("{:#}", connect_error(error, &path, not_running)));
+    nsm_protocol::dial(&path).await.map_err(explain)
 }
 
 async fn with_timeout<T>(call: impl Future<Output = Result<T>>) -> Result<T> {

@@ -3,10 +3,11 @@
 //! A message is a 32-bit big-endian length and JSON. The command sends a request, and the service replies with a
 //! `Result`. After that, the connection may carry anything else.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
+use std::path::Path;
 use std::rc::Rc;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -29,18 +30,24 @@ pub async fn call<T: DeserializeOwned>(
 ) -> Result<(T, UnixStream)> {
     let path = options.socket(program);
     let unit = format!("hopmesh-{program}@{}", options.network);
-    let mut stream = match UnixStream::connect(&path).await {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
-            bail!(options.not_running(program))
-        }
-        result => result.with_context(|| format!("cannot connect to {}", path.display()))?,
-    };
+    let explain = |error| connect_error(error, &path, options.not_running(program));
+    let mut stream = UnixStream::connect(&path).await.map_err(explain)?;
+
     let exchange = async {
         write(&mut stream, request).await?;
         timeout(REPLY_TIMEOUT, read::<Result<T, String>>(&mut stream, MESSAGE_MAX)).await?
     };
     let reply = exchange.await.with_context(|| format!("no reply; see `journalctl -u {unit}`"))?;
     Ok((reply.map_err(|message| anyhow!(message))?, stream))
+}
+
+/// Explains why a connection to the socket at `path` has failed. `not_running` is the message if no service listens there.
+#[must_use]
+pub fn connect_error(error: io::Error, path: &Path, not_running: String) -> anyhow::Error {
+    if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) {
+        return anyhow!(not_running);
+    }
+    anyhow!(error).context(format!("cannot connect to {}", path.display()))
 }
 
 /// The command that has sent a request.
@@ -78,7 +85,7 @@ pub async fn serve<T: DeserializeOwned>(socket: &Socket, answer: impl AsyncFn(T,
 }
 
 impl Caller {
-    fn new(stream: UnixStream) -> std::io::Result<Self> {
+    fn new(stream: UnixStream) -> io::Result<Self> {
         let user = stream.peer_cred()?;
         Ok(Self { uid: user.uid(), stream, is_operator: is_operator(user.uid(), user.gid()) })
     }

@@ -1,7 +1,5 @@
 //! Calls to the manager, and the conventions that Hopmesh adds to the NSM API.
 
-use std::io::ErrorKind;
-
 use anyhow::{Context, Result};
 use nsm_protocol::connection::monitor_connection_client::MonitorConnectionClient;
 use nsm_protocol::connection::{Connection, ConnectionEvent, Mechanism, MonitorScopeSelector, PathSegment};
@@ -15,6 +13,7 @@ use nsm_protocol::registry::{
 };
 use nsm_protocol::{Dialled, Peer, inode};
 use sdk::Options;
+use sdk::control::connect_error;
 use tokio::time::timeout;
 use tonic::{Code, Response, Status, Streaming};
 
@@ -29,12 +28,7 @@ pub(crate) const ON_BEHALF_OF: &str = "on-behalf-of";
 
 pub(crate) async fn dial(options: &Options) -> Result<Dialled> {
     let path = options.socket("nsm");
-    match nsm_protocol::dial(&path).await {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
-            Err(anyhow::Error::msg(options.not_running("nsm")))
-        }
-        result => result.with_context(|| format!("cannot connect to {}", path.display())),
-    }
+    nsm_protocol::dial(&path).await.map_err(|error| connect_error(error, &path, options.not_running("nsm")))
 }
 
 pub(crate) async fn call<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T> {
