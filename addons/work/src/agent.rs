@@ -55,6 +55,7 @@ pub(crate) struct Agent {
     /// The input of the last plan.
     pub(crate) network: watch::Sender<Network>,
     pub(crate) state: watch::Sender<State>,
+    kube_store: Rc<work_kube::Store>,
     pub(crate) pod_api: PodApi,
     /// Requests a plan.
     pub(crate) wake: Notify,
@@ -91,7 +92,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     let for_commands = agent.clone();
     let serve_link = async move |socket| calls::serve(for_links.clone(), socket).await;
     spawn_local(sdk::listen_on_mesh(agent.node.clone(), LINK_PORT, serve_link));
-    spawn_local(work_kube::serve(agent.clone(), kubectl, secret));
+    spawn_local(work_kube::serve(agent.clone(), agent.kube_store.clone(), kubectl, secret));
     spawn_local(mirror::follow_runner(agent.clone()));
     spawn_local(crate::internet::follow_offer(agent.clone()));
     spawn_local(offer::survey(agent.clone()));
@@ -114,6 +115,8 @@ impl Agent {
         let node = Node::connect(options).await?;
         let new = Settings { disk: u64::from_be_bytes(sdk::random()), ..Settings::default() };
         let state = watch::Sender::default();
+        let kube_store = Rc::new(work_kube::Store::new(state.subscribe()));
+
         Ok(Self {
             options: options.clone(),
             settings: watch::Sender::new(store::read(&directory.join(SETTINGS))?.unwrap_or(new)),
@@ -129,7 +132,8 @@ impl Agent {
             fallbacks: Fallbacks::open(&directory)?.into(),
             prefetches: RefCell::default(),
             network: watch::Sender::default(),
-            pod_api: PodApi::new(state.subscribe()),
+            pod_api: PodApi::new(state.subscribe(), kube_store.clone()),
+            kube_store,
             state,
             wake: Notify::new(),
             vwire_calls: Semaphore::new(VWIRE_CALLS_MAX),

@@ -36,8 +36,7 @@ pub(crate) struct Api<C> {
 }
 
 impl<C: Cluster + 'static> Api<C> {
-    pub(crate) fn new(cluster: Rc<C>, secret: String) -> Self {
-        let store = Rc::new(Store::new(cluster.state()));
+    pub(crate) fn new(cluster: Rc<C>, store: Rc<Store>, secret: String) -> Self {
         Self { cluster, store, writing: Mutex::new(()), secret, connections: Quota::new(CONNECTIONS_MAX) }
     }
 

@@ -51,10 +51,17 @@ use work_model::Cluster;
 pub use crate::credentials::Credentials;
 pub use crate::history::with_history;
 pub use crate::pod_api::PodApi;
+pub use crate::store::Store;
 
-/// Answers requests whose path starts with `secret`, for ever. `listener` must be on the loopback interface.
-pub async fn serve(cluster: Rc<impl Cluster + 'static>, listener: TcpListener, secret: String) {
-    let api = Rc::new(api::Api::new(cluster, secret));
+/// Answers requests whose path starts with `secret`, for ever. `listener` must be on the loopback interface, and
+/// `store` must follow the cluster's state.
+pub async fn serve(
+    cluster: Rc<impl Cluster + 'static>,
+    store: Rc<Store>,
+    listener: TcpListener,
+    secret: String,
+) {
+    let api = Rc::new(api::Api::new(cluster, store, secret));
     sdk::accept(listener, async move |stream| api.serve(stream).await).await;
 }
 

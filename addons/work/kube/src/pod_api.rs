@@ -44,10 +44,10 @@ struct Server {
 }
 
 impl PodApi {
-    /// An API that shows this state.
+    /// An API that shows this state, which `store` must follow.
     #[must_use]
-    pub fn new(state: watch::Receiver<State>) -> Self {
-        Self { store: Rc::new(Store::new(state.clone())), state }
+    pub fn new(state: watch::Receiver<State>, store: Rc<Store>) -> Self {
+        Self { state, store }
     }
 
     /// Answers one pod with HTTPS until the result is dropped, which also closes its connections.

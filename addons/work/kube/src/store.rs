@@ -19,8 +19,9 @@ use crate::view::{self, Entry};
 
 pub(crate) const VERSION: &str = "metadata.resourceVersion";
 
-/// The store catches up with the cluster when it is read, so it costs nothing while kubectl is not in use.
-pub(crate) struct Store(RefCell<Cache>);
+/// The objects that kubectl and pods see. The store catches up with the cluster when it is read, so it costs nothing
+/// while the API is not in use.
+pub struct Store(RefCell<Cache>);
 
 struct Cache {
     state: watch::Receiver<State>,
@@ -42,7 +43,9 @@ pub(crate) struct Change {
 }
 
 impl Store {
-    pub(crate) fn new(mut state: watch::Receiver<State>) -> Self {
+    /// A store that follows this state.
+    #[must_use]
+    pub fn new(mut state: watch::Receiver<State>) -> Self {
         state.mark_changed();
         // The current time in microseconds exceeds all versions of earlier runs.
         let version = sdk::unix_time().as_micros().try_into().unwrap_or_default();

@@ -23,7 +23,8 @@ pub(crate) async fn with_cluster(test: impl AsyncFnOnce(&Memory)) {
     let memory =
         Rc::new(Memory { state: watch::Sender::new(state), port: listener.local_addr().unwrap().port() });
     let run = async {
-        spawn_local(work_kube::serve(memory.clone(), listener, "secret".into()));
+        let store = Rc::new(work_kube::Store::new(memory.state.subscribe()));
+        spawn_local(work_kube::serve(memory.clone(), store, listener, "secret".into()));
         test(&memory).await;
     };
     LocalSet::new().run_until(run).await;
