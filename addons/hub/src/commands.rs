@@ -137,14 +137,16 @@ fn add_device(hub: &Hub, user: String, rules: Rules, password: Password) -> Resu
     let (rules, password) = hub.lan.devices.add(&user, rules, password)?;
     let certificate = rules.needs_tls.then(|| hub.lan.certificate()).transpose()?;
     let port = if rules.needs_tls { hub.settings.tls_port } else { hub.settings.mqtt_port };
-    let listeners =
-        hub.lan.update_listeners().into_iter().filter(|listener| listener.has_tls == rules.needs_tls);
+
+    hub.lan.update_listeners();
+    let listeners = hub.lan.listeners().into_iter().filter(|listener| listener.has_tls == rules.needs_tls);
     let hosts = listeners.map(|listener| listener.address.ip()).collect();
     Ok(DeviceSettings { hosts, port, user, password, rules, certificate })
 }
 
 fn remove_device(hub: &Hub, name: &str) -> Result<()> {
     hub.lan.devices.remove(name)?;
+    hub.lan.update_listeners();
     hub.engines.topics.with(|broker, now| broker.remove_owner(&device_owner(name), now));
     Ok(())
 }
@@ -178,7 +180,7 @@ fn status(hub: &Hub) -> Status {
     let mut status = Status {
         mqtt_port: hub.settings.mqtt_port,
         websocket_port: hub.settings.websocket_port,
-        device_listeners: hub.lan.update_listeners(),
+        device_listeners: hub.lan.listeners(),
         hubs: vec![],
         names: vec![],
         topics: statistics(&hub.engines.topics),

@@ -107,8 +107,8 @@ impl Lan {
         }
     }
 
-    /// Opens and closes listeners as the devices need them, and returns those that are open.
-    pub(crate) fn update_listeners(self: &Rc<Self>) -> Vec<Listener> {
+    /// Opens and closes listeners as the devices need them.
+    pub(crate) fn update_listeners(self: &Rc<Self>) {
         let wanted = self.wanted_listeners();
         let mut listeners = self.listeners.borrow_mut();
         listeners.retain(|listener, _| wanted.contains(listener));
@@ -127,7 +127,11 @@ impl Lan {
                 ),
             }
         }
-        listeners.keys().copied().collect()
+    }
+
+    /// The listeners that are open.
+    pub(crate) fn listeners(&self) -> Vec<Listener> {
+        self.listeners.borrow().keys().copied().collect()
     }
 
     /// The certificate that devices with TLS must trust, in PEM.
