@@ -101,6 +101,9 @@ pub(crate) const NODE_PORTS_MAX: usize = 512;
 pub(crate) const NODE_PORT_CLIENTS_MAX: usize = 4096;
 /// UDP clients of one socket. A new one replaces the one that has been idle for longest.
 pub(crate) const UDP_CLIENTS_MAX: usize = 256;
+/// The endpoint of a UDP client is checked after each change of a service or a policy, and also at this interval,
+/// because a change of the local pods is not signalled.
+pub(crate) const UDP_TARGET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Connections that wait at a node port while the agent plans.
 pub(crate) const NODE_PORT_BACKLOG: i32 = 1024;
 /// Time to connect to one endpoint: enough for a lost packet and a new path.

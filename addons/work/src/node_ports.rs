@@ -21,7 +21,7 @@ use crate::agent::Agent;
 use crate::guest::pod_of;
 use crate::limits::{
     NODE_PORT_BACKLOG, NODE_PORT_CLIENTS_MAX, NODE_PORT_DIAL_TIMEOUT, NODE_PORT_TRIES, NODE_PORTS_MAX, RETRY,
-    RETRY_MAX, UDP_CLIENTS_MAX,
+    RETRY_MAX, UDP_CLIENTS_MAX, UDP_TARGET_CHECK_INTERVAL,
 };
 
 /// The connections and UDP clients of all node ports.
@@ -40,6 +40,8 @@ struct Association {
     socket: Rc<UdpSocket>,
     target: SocketAddrV4,
     used: Instant,
+    /// When to check again that the client may use `target`.
+    check_at: Instant,
     /// The task that relays the replies. Dropping the set ends it.
     _replies: JoinSet<()>,
     _permit: SemaphorePermit<'static>,
@@ -124,21 +126,43 @@ impl Listener {
 
     async fn relay_datagrams(self, agent: &Agent, socket: Rc<UdpSocket>) -> io::Result<()> {
         let mut clients = BTreeMap::<SocketAddr, Association>::new();
+        let mut services = agent.services.changes();
+        let mut policies = agent.store.subscribe();
         loop {
             let (datagram, source) = receive(&socket).await?;
-            let targets = self.targets(agent, source.ip()).await;
-            let known = clients.remove(&source).filter(|client| targets.contains(&client.target));
-            if clients.len() >= UDP_CLIENTS_MAX {
-                let oldest = clients.iter().min_by_key(|(_, client)| client.used).map(|(source, _)| *source);
-                clients.retain(|source, _| Some(*source) != oldest);
+            let now = Instant::now();
+
+            if services.borrow_and_update().has_changed() || policies.borrow_and_update().has_changed() {
+                clients.values_mut().for_each(|client| client.check_at = now);
             }
-            let client = match (known, targets.first()) {
-                (None, Some(target)) => associate(socket.clone(), source, *target).await,
-                (known, _) => known,
+            let client = match clients.remove(&source) {
+                Some(known) if now < known.check_at => Some(known),
+                known => {
+                    make_room(&mut clients);
+                    self.check_or_associate(agent, &socket, source, known).await
+                }
             };
             let Some(client) = client else { continue };
+
             let _lost = client.socket.send(&datagram).await;
-            clients.insert(source, Association { used: Instant::now(), ..client });
+            clients.insert(source, Association { used: now, ..client });
+        }
+    }
+
+    /// Keeps the `known` association if the client may still use its endpoint, or else chooses an endpoint.
+    async fn check_or_associate(
+        self,
+        agent: &Agent,
+        socket: &Rc<UdpSocket>,
+        source: SocketAddr,
+        known: Option<Association>,
+    ) -> Option<Association> {
+        let targets = self.targets(agent, source.ip()).await;
+        match known.filter(|client| targets.contains(&client.target)) {
+            Some(client) => {
+                Some(Association { check_at: Instant::now() + UDP_TARGET_CHECK_INTERVAL, ..client })
+            }
+            None => associate(socket.clone(), source, *targets.first()?).await,
         }
     }
 
@@ -183,6 +207,14 @@ async fn relay_stream(mut client: TcpStream, targets: Vec<SocketAddrV4>) -> io::
     Ok(())
 }
 
+fn make_room(clients: &mut BTreeMap<SocketAddr, Association>) {
+    if clients.len() >= UDP_CLIENTS_MAX
+        && let Some((&oldest, _)) = clients.iter().min_by_key(|(_, client)| client.used)
+    {
+        clients.remove(&oldest);
+    }
+}
+
 async fn associate(listener: Rc<UdpSocket>, client: SocketAddr, target: SocketAddrV4) -> Option<Association> {
     let permit = CLIENTS.try_acquire().ok()?;
     let socket = Rc::new(UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await.ok()?);
@@ -197,7 +229,10 @@ async fn associate(listener: Rc<UdpSocket>, client: SocketAddr, target: SocketAd
             }
         }
     });
-    Some(Association { socket, target, used: Instant::now(), _replies: replies, _permit: permit })
+
+    let used = Instant::now();
+    let check_at = used + UDP_TARGET_CHECK_INTERVAL;
+    Some(Association { socket, target, used, check_at, _replies: replies, _permit: permit })
 }
 
 /// Allocates the buffer only when a datagram has arrived, because most clients are idle.
