@@ -257,7 +257,7 @@ impl Node {
         self.with_naming(|naming, context| naming.publish_guest_records(context), now);
         self.with_directory(|directory, context| directory.publish_app_records(context, now), now);
         self.with_directory(|directory, context| directory.reveal_own_records(context, now), now);
-        let known = self.directory.known_part();
+        let known = self.directory.known_shard();
         let unix_s = self.unix_s(now);
         // Callers may read the zone before the first poll. The next one is due without a pause.
         self.with_naming(|naming, context| naming.make_zone(context, known, unix_s), now);

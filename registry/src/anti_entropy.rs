@@ -43,7 +43,7 @@ impl Registry {
         let ranges = match common {
             Shard::WHOLE => vec![Range::ALL],
             Shard::NOTHING => vec![Range::UNSHARDED],
-            _ => vec![Range::UNSHARDED, Range::of_part(common)],
+            _ => vec![Range::UNSHARDED, Range::of_shard(common)],
         };
         let message = |range: Range| {
             self.have(range, audience).unwrap_or_else(|| self.digests(&range.steps(), audience))
@@ -102,10 +102,10 @@ impl Registry {
 
     /// Whether we hold the whole range, so that different digests mean missing records.
     fn is_comparable(&self, range: Range) -> bool {
-        let part = self.part();
-        part == Shard::WHOLE
+        let shard = self.shard();
+        shard == Shard::WHOLE
             || range.is_within(Range::UNSHARDED)
-            || (part != Shard::NOTHING && range.is_within(Range::of_part(part)))
+            || (shard != Shard::NOTHING && range.is_within(Range::of_shard(shard)))
     }
 
     /// Compares another node's summary with our records.

@@ -20,8 +20,8 @@ impl Range {
     pub(crate) const UNSHARDED: Self = Self { bits: 1, prefix: 0 };
 
     /// The sharded records of a shard, which must not be empty.
-    pub(crate) fn of_part(part: Shard) -> Self {
-        Self { bits: part.depth() + 1, prefix: part.number().into() }
+    pub(crate) fn of_shard(shard: Shard) -> Self {
+        Self { bits: shard.depth() + 1, prefix: shard.number().into() }
     }
 
     /// Whether all hashes of this range are also in `other`.
@@ -79,7 +79,7 @@ mod tests {
         assert_eq!(Range::ALL.steps().len(), 16);
         assert!(part.is_within(Range::ALL) && !Range::ALL.is_within(part));
         assert!(!part.is_within(Range::UNSHARDED));
-        assert_eq!(Range::of_part(Shard::WHOLE), Range { bits: 1, prefix: 1 });
+        assert_eq!(Range::of_shard(Shard::WHOLE), Range { bits: 1, prefix: 1 });
     }
 
     #[test]

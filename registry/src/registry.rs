@@ -297,12 +297,14 @@ impl Registry {
 
     /// The digest of globally replicated records and those in a shard, as far as an audience holds them.
     #[must_use]
-    pub fn digest_in(&self, part: Shard, audience: impl Into<Audience>) -> u64 {
+    pub fn digest_in(&self, shard: Shard, audience: impl Into<Audience>) -> u64 {
         let audience = audience.into();
-        match part {
+        match shard {
             Shard::WHOLE => self.revision_digests.digest(audience),
             Shard::NOTHING => self.digest_of(Range::UNSHARDED, audience),
-            _ => self.digest_of(Range::UNSHARDED, audience) ^ self.digest_of(Range::of_part(part), audience),
+            _ => {
+                self.digest_of(Range::UNSHARDED, audience) ^ self.digest_of(Range::of_shard(shard), audience)
+            }
         }
     }
 

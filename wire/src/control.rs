@@ -28,7 +28,7 @@ pub const FOUND_MAX: u8 = 64;
 pub struct ShardReport {
     /// The shard that the node holds.
     #[n(0)]
-    pub part: Shard,
+    pub shard: Shard,
     /// The shard that the digest covers, in addition to the records that every node holds. It is the intersection of
     /// both nodes' shards, as far as the sender knows them.
     #[n(1)]
@@ -41,7 +41,7 @@ pub struct ShardReport {
 
 impl ShardReport {
     /// The meaning of a message without a report: the node holds all records.
-    pub const ALL: Self = Self { part: Shard::WHOLE, scope: Shard::WHOLE, known: Shard::WHOLE };
+    pub const ALL: Self = Self { shard: Shard::WHOLE, scope: Shard::WHOLE, known: Shard::WHOLE };
 
     /// The report as a message field, which is omitted if it equals [`ShardReport::ALL`].
     #[must_use]
@@ -439,7 +439,11 @@ mod tests {
             Message::Ping {
                 token: 1,
                 digest: 2,
-                share: Some(ShardReport { part: Shard::WHOLE, scope: Shard::NOTHING, known: Shard::NOTHING }),
+                share: Some(ShardReport {
+                    shard: Shard::WHOLE,
+                    scope: Shard::NOTHING,
+                    known: Shard::NOTHING,
+                }),
             },
             Message::Pong {
                 token: 1,

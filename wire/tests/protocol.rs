@@ -582,8 +582,8 @@ fn example_replication_messages() -> Vec<(&'static str, Vec<u8>)> {
     let origin = NodeId([7; 32]);
     let sample = vec![Sampled { node, age: 3 }];
     let have = vec![HaveEntry { key: 3, sequence: 4 }];
-    let part = Shard::around(ShardKey::of_name("web"), 1);
-    let share = ShardReport { part, scope: Shard::NOTHING, known: part };
+    let shard = Shard::around(ShardKey::of_name("web"), 1);
+    let share = ShardReport { shard, scope: Shard::NOTHING, known: shard };
     let ranges = vec![RangeDigest { prefix: 3, digest: 4 }, RangeDigest { prefix: 15, digest: 300 }];
     [
         ("view: join", Message::View(ViewMessage::Join)),

@@ -154,9 +154,9 @@ impl StatusQueries<'_> {
             records: registry.len(),
             sharded: registry.in_shard(),
             full_replication_max: registry.full_replication_max(),
-            shards: 1 << registry.part().depth(),
+            shards: 1 << registry.shard().depth(),
             overflows: registry.overflows(),
-            is_complete: registry.part().is_within(self.node.directory.known_part()),
+            is_complete: registry.shard().is_within(self.node.directory.known_shard()),
         }
     }
 

@@ -20,7 +20,7 @@ use wire::{Kind, NodeId, Record, Shard, ShardKey};
 pub(crate) struct ShardState {
     own: NodeId,
     position: ShardKey,
-    part: Shard,
+    shard: Shard,
     /// Maximum number of records in the shard.
     max: usize,
     /// Maximum depth of the shard, in bits.
@@ -38,7 +38,7 @@ impl ShardState {
         Self {
             own,
             position: ShardKey::of_node(&own),
-            part: Shard::WHOLE,
+            shard: Shard::WHOLE,
             max,
             deepest: 0,
             kept: BTreeSet::new(),
@@ -59,13 +59,13 @@ impl ShardState {
     }
 
     pub(crate) fn count(&mut self, kind: Kind, hash: u64) {
-        if self.part.covers_hash(hash) {
+        if self.shard.covers_hash(hash) {
             *self.counts.entry(kind).or_default() += 1;
         }
     }
 
     pub(crate) fn discount(&mut self, kind: Kind, hash: u64) {
-        if self.part.covers_hash(hash) {
+        if self.shard.covers_hash(hash) {
             self.counts.entry(kind).and_modify(|count| *count -= 1);
         }
         self.overflows &= self.total() >= self.max - self.max / 8;
@@ -79,8 +79,8 @@ impl ShardState {
 impl Registry {
     /// The shard that this node holds.
     #[must_use]
-    pub fn part(&self) -> Shard {
-        self.shard_state.part
+    pub fn shard(&self) -> Shard {
+        self.shard_state.shard
     }
 
     /// The node's position in the key space.
@@ -98,7 +98,7 @@ impl Registry {
     /// Whether the shard is full and may not be made smaller.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.shard_state.part.depth() >= self.shard_state.deepest
+        self.shard_state.shard.depth() >= self.shard_state.deepest
             && self.shard_state.total() >= self.shard_state.max
     }
 
@@ -116,7 +116,7 @@ impl Registry {
 
     /// All records about a name ([`wire::record::LookupName`]).
     pub fn of_name<'a>(&'a self, name: &'a impl AsRef<str>) -> impl Iterator<Item = &'a Record> {
-        let range = Range::of_part(Shard::around(ShardKey::of_name(name.as_ref()), u8::MAX));
+        let range = Range::of_shard(Shard::around(ShardKey::of_name(name.as_ref()), u8::MAX));
         let records = self.in_range(range.first(), range.last()).map(|(_, record)| record);
         records.filter(move |record| record.key().lookup_name() == name.as_ref())
     }
@@ -130,7 +130,7 @@ impl Registry {
     /// Whether the shard contains all records about a name.
     #[must_use]
     pub fn covers(&self, name: &impl AsRef<str>) -> bool {
-        self.part() == Shard::WHOLE || self.part().covers(ShardKey::of_name(name.as_ref()))
+        self.shard() == Shard::WHOLE || self.shard().covers(ShardKey::of_name(name.as_ref()))
     }
 
     /// Keeps records about a name from now on. Returns `false` if there are too many such names.
@@ -145,13 +145,13 @@ impl Registry {
         if !self.shard_state.kept.remove(name.as_ref()) || self.covers(name) {
             return vec![];
         }
-        self.give_up(Range::of_part(Shard::around(ShardKey::of_name(name.as_ref()), u8::MAX)))
+        self.give_up(Range::of_shard(Shard::around(ShardKey::of_name(name.as_ref()), u8::MAX)))
     }
 
     /// Sets the maximum depth, which must leave enough replicas of every shard. A deeper shard grows at once.
     pub fn allow_depth(&mut self, deepest: u8) {
         self.shard_state.deepest = deepest.min(DEPTH_MAX);
-        if self.shard_state.part.depth() > self.shard_state.deepest {
+        if self.shard_state.shard.depth() > self.shard_state.deepest {
             self.merge_to(self.shard_state.deepest);
         }
     }
@@ -159,8 +159,8 @@ impl Registry {
     /// Halves the shard until it fits. Returns the removed keys.
     pub fn split(&mut self) -> Vec<Key> {
         let mut given_up = vec![];
-        while self.is_over_capacity() && self.part().depth() < self.shard_state.deepest {
-            given_up.extend(self.split_to(self.part().depth() + 1));
+        while self.is_over_capacity() && self.shard().depth() < self.shard_state.deepest {
+            given_up.extend(self.split_to(self.shard().depth() + 1));
         }
         given_up
     }
@@ -168,9 +168,9 @@ impl Registry {
     /// Reduces the shard to this depth, as far as permitted. Returns the removed keys.
     pub fn split_to(&mut self, depth: u8) -> Vec<Key> {
         let mut given_up = vec![];
-        while self.part().depth() < depth.min(self.shard_state.deepest) {
-            self.shard_state.part = Shard::around(self.shard_state.position, self.part().depth() + 1);
-            given_up.extend(self.give_up(Range::of_part(self.part().sibling())));
+        while self.shard().depth() < depth.min(self.shard_state.deepest) {
+            self.shard_state.shard = Shard::around(self.shard_state.position, self.shard().depth() + 1);
+            given_up.extend(self.give_up(Range::of_shard(self.shard().sibling())));
             self.recount_entries();
         }
         given_up
@@ -179,23 +179,23 @@ impl Registry {
     /// Whether the shard is small enough to add its other half.
     #[must_use]
     pub fn can_grow(&self) -> bool {
-        self.part().depth() > 0 && self.shard_state.total() < self.shard_state.max / 8 * MERGE_EIGHTHS
+        self.shard().depth() > 0 && self.shard_state.total() < self.shard_state.max / 8 * MERGE_EIGHTHS
     }
 
     /// Adds the other half of the shard. The caller must request its records.
     pub fn merge(&mut self) {
-        self.merge_to(self.part().depth().saturating_sub(1));
+        self.merge_to(self.shard().depth().saturating_sub(1));
     }
 
     fn merge_to(&mut self, depth: u8) {
-        self.shard_state.part = Shard::around(self.shard_state.position, depth);
+        self.shard_state.shard = Shard::around(self.shard_state.position, depth);
         self.recount_entries();
     }
 
     fn recount_entries(&mut self) {
         self.shard_state.overflows = false;
         self.shard_state.counts.clear();
-        let range = Range::of_part(self.part());
+        let range = Range::of_shard(self.shard());
         for (hash, entry) in self.entries.range(range.first()..=range.last()) {
             self.shard_state.count(entry.kind(), *hash);
         }
@@ -212,12 +212,12 @@ impl Registry {
 
     /// Whether the record with this key hash is replicated globally or belongs to our shard.
     pub(crate) fn is_in_shard(&self, hash: u64) -> bool {
-        hash >> 63 == 0 || self.part().covers_hash(hash)
+        hash >> 63 == 0 || self.shard().covers_hash(hash)
     }
 
     /// As [`Registry::room_for`], for a shard that cannot be made smaller. Each kind has a guaranteed share.
     pub(super) fn room_in_shard(&self, key: &Key, hash: u64) -> Result<Option<u64>, RefusalReason> {
-        if !self.part().covers_hash(hash) || !self.is_full() || self.shard_state.keeps(key) {
+        if !self.shard().covers_hash(hash) || !self.is_full() || self.shard_state.keeps(key) {
             return Ok(None);
         }
         let exceeds_share = |kind: &Kind| {
@@ -226,7 +226,7 @@ impl Registry {
         };
         let others = self.shard_state.counts.keys().copied().find(exceeds_share);
         let kind = if exceeds_share(&key.kind) { key.kind } else { others.unwrap_or(key.kind) };
-        let highest = self.highest_in_part(kind).ok_or(RefusalReason::TotalQuota)?;
+        let highest = self.highest_in_shard(kind).ok_or(RefusalReason::TotalQuota)?;
         if kind != key.kind || *key < highest.0 {
             Ok(Some(highest.1))
         } else {
@@ -234,7 +234,7 @@ impl Registry {
         }
     }
 
-    fn highest_in_part(&self, kind: Kind) -> Option<(Key, u64)> {
+    fn highest_in_shard(&self, kind: Kind) -> Option<(Key, u64)> {
         let owners = self.owners.range(super::all_owners(kind)).rev();
         let mut all = owners.flat_map(|((_, owner), names)| {
             names
@@ -242,7 +242,7 @@ impl Registry {
                 .rev()
                 .map(move |(name, hash)| (Key { kind, owner: *owner, name: name.clone() }, *hash))
         });
-        all.find(|(key, hash)| self.part().covers_hash(*hash) && !self.shard_state.keeps(key))
+        all.find(|(key, hash)| self.shard().covers_hash(*hash) && !self.shard_state.keeps(key))
     }
 }
 

@@ -266,7 +266,7 @@ impl Directory {
         self.applications.next = None;
         self.applications.made = Some(now);
         let found = self.lookups.found_app_records().cloned().collect();
-        let records = AppRecords::new(self.held_app_records(context), self.known_part(), found);
+        let records = AppRecords::new(self.held_app_records(context), self.known_shard(), found);
         self.applications.current = Arc::new(records);
         self.push(DirectoryOutput::AppRecords(self.applications.current.clone()));
     }

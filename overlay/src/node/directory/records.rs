@@ -76,7 +76,7 @@ impl Directory {
         if self.registry.is_old(&key, sequence, bytes) {
             return Some(HaveEntry { key: key.hash(), sequence });
         }
-        let is_others = key.position().is_some_and(|position| !self.registry.part().covers(position));
+        let is_others = key.position().is_some_and(|position| !self.registry.shard().covers(position));
         let have = is_others.then(|| HaveEntry { key: key.hash(), sequence })?;
         (self.registry.get(&key).is_none() && self.gossip.forwarded.knows(&have)).then_some(have)
     }

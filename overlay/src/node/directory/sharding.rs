@@ -1,4 +1,4 @@
-//! Decides which shard of the published services this node holds ([`registry::Registry::part`]), and for which shard it
+//! Decides which shard of the published services this node holds ([`registry::Registry::shard`]), and for which shard it
 //! knows that it holds all records.
 //!
 //! ```text
@@ -62,16 +62,16 @@ impl Sharding {
 impl Directory {
     /// The shard that we compare with other nodes. Nothing if more records exist than nodes can hold, because each node
     /// then holds different ones.
-    pub(super) fn compared_part(&self) -> Shard {
-        if self.registry.overflows() { Shard::NOTHING } else { self.registry.part() }
+    pub(super) fn compared_shard(&self) -> Shard {
+        if self.registry.overflows() { Shard::NOTHING } else { self.registry.shard() }
     }
 
     /// The digest and the shard report that pings and pongs to a peer contain.
     fn summary_for(&self, node: &NodeId) -> (u64, Option<ShardReport>) {
-        let part = self.compared_part();
-        let theirs = self.peers.get(node).and_then(|peer| peer.reported).map(|(_, share)| share.part);
-        let scope = theirs.map_or(part, |theirs| part.common(theirs));
-        let share = ShardReport { part, scope, known: self.sharding.known };
+        let shard = self.compared_shard();
+        let theirs = self.peers.get(node).and_then(|peer| peer.reported).map(|(_, share)| share.shard);
+        let scope = theirs.map_or(shard, |theirs| shard.common(theirs));
+        let share = ShardReport { shard, scope, known: self.sharding.known };
         (self.registry.digest_in(scope, self.peers.audience(node)), share.unless_all())
     }
 
@@ -96,7 +96,7 @@ impl Directory {
     /// Whether a peer, by its latest report, has the same records as we have in the shard that both hold.
     pub(super) fn agrees(&self, peer: &DirectoryPeer) -> bool {
         peer.reported.is_some_and(|(digest, share)| {
-            let common = self.compared_part().common(share.part);
+            let common = self.compared_shard().common(share.shard);
             let own = || self.registry.digest_in(common, self.peers.audience(&peer.node));
             share.scope == common && digest == own()
         })
@@ -109,19 +109,20 @@ impl Directory {
 
     /// Whether the network is sharded, as far as we can see: we or a connected peer hold less than everything.
     pub(crate) fn is_sharded(&self) -> bool {
-        let is_part = |peer: &DirectoryPeer| peer.reported.is_some_and(|(_, share)| share.part.depth() > 0);
-        self.registry.part() != Shard::WHOLE || self.peers.trusted().any(is_part)
+        let is_sharded =
+            |peer: &DirectoryPeer| peer.reported.is_some_and(|(_, share)| share.shard.depth() > 0);
+        self.registry.shard() != Shard::WHOLE || self.peers.trusted().any(is_sharded)
     }
 
     /// The shard in which a missing record means that it does not exist. Everything if the network is not sharded or no
     /// peer is connected that we could ask.
-    pub(crate) fn known_part(&self) -> Shard {
+    pub(crate) fn known_shard(&self) -> Shard {
         if self.is_sharded() && !self.peers.is_alone() { self.sharding.known } else { Shard::WHOLE }
     }
 
     /// Whether all records of a name are here.
     pub(super) fn knows(&self, name: &impl AsRef<str>) -> bool {
-        self.known_part().covers(ShardKey::of_name(name.as_ref()))
+        self.known_shard().covers(ShardKey::of_name(name.as_ref()))
     }
 
     /// Whether we can answer other nodes' queries for a name.
@@ -158,20 +159,20 @@ impl Directory {
 
     /// A peer has the same records as we have in the shard that both hold.
     pub(super) fn note_known(&mut self, share: ShardReport, now: Instant) {
-        let part = self.registry.part();
+        let shard = self.registry.shard();
         let before = self.sharding.known;
         let known = &mut self.sharding.known;
-        if *known == part && !self.sharding.is_assumed {
+        if *known == shard && !self.sharding.is_assumed {
             return;
         }
-        if part.is_within(share.known) {
-            *known = part;
+        if shard.is_within(share.known) {
+            *known = shard;
         }
         // One half of our shard was known before, and the peer knows the other half.
-        while *known != part && *known != Shard::NOTHING && known.sibling().is_within(share.known) {
+        while *known != shard && *known != Shard::NOTHING && known.sibling().is_within(share.known) {
             *known = Shard::around(self.registry.position(), known.depth().saturating_sub(1));
         }
-        self.sharding.is_assumed &= !part.is_within(share.known);
+        self.sharding.is_assumed &= !shard.is_within(share.known);
         if self.sharding.known != before {
             self.push(DirectoryOutput::KnownShardChanged);
             self.sharding.next = Some(now);
@@ -194,7 +195,7 @@ impl Directory {
 
     /// Handles records that we no longer hold. They still exist on other nodes.
     pub(super) fn given_up(&mut self, keys: Vec<Key>, now: Instant) {
-        self.sharding.known = self.sharding.known.common(self.registry.part());
+        self.sharding.known = self.sharding.known.common(self.registry.shard());
         self.sharding.next = Some(now);
         if !keys.is_empty() {
             self.lookups.check_own_names(now);
@@ -217,9 +218,9 @@ impl Directory {
             holders.take(HOLDERS_MIN).count() == HOLDERS_MIN
         };
         let deepest = (1..=DEPTH_MAX).take_while(has_enough_replicas).count();
-        let before = self.registry.part();
+        let before = self.registry.shard();
         self.registry.allow_depth(u8::try_from(deepest).unwrap_or(DEPTH_MAX));
-        if self.registry.part() != before {
+        if self.registry.shard() != before {
             self.sharding.doubt(now);
         }
     }
@@ -229,7 +230,7 @@ impl Directory {
             return;
         }
         if context.members.iter().nth(1).is_none() {
-            self.sharding.known = self.registry.part();
+            self.sharding.known = self.registry.shard();
         }
         if self.is_sharded() {
             if self.sharding.counted.is_none_or(|at| now >= at + SHARD_INTERVAL) {
@@ -240,16 +241,16 @@ impl Directory {
             self.merge_if_room(now);
         }
         self.learn_part(context, now);
-        let is_known = self.sharding.known == self.registry.part();
+        let is_known = self.sharding.known == self.registry.shard();
         let waits = !is_known && !self.peers.is_alone();
-        let looks = self.registry.part() != Shard::WHOLE || waits;
+        let looks = self.registry.shard() != Shard::WHOLE || waits;
         self.sharding.next = looks.then_some(now + SHARD_INTERVAL);
     }
 
     /// Adds the other half to our shard after there has been room for it for a while.
     fn merge_if_room(&mut self, now: Instant) {
-        let part = self.registry.part();
-        if !self.registry.can_grow() || self.sharding.known != part {
+        let shard = self.registry.shard();
+        if !self.registry.can_grow() || self.sharding.known != shard {
             self.sharding.has_room_since = None;
             return;
         }
@@ -264,17 +265,17 @@ impl Directory {
 
     /// Handles a shard of which records may be missing here.
     fn learn_part(&mut self, context: &Context<'_>, now: Instant) {
-        let part = self.registry.part();
+        let shard = self.registry.shard();
         let reported = || self.peers.trusted().filter_map(|peer| peer.reported).map(|(_, share)| share);
-        let is_known_to_peer = reported().any(|share| part.is_within(share.known));
+        let is_known_to_peer = reported().any(|share| shard.is_within(share.known));
         let depths =
             reported().filter(|share| share.known != Shard::NOTHING).map(|share| share.known.depth());
         let widest = depths.min();
         let sharding = &mut self.sharding;
-        if sharding.known == part {
+        if sharding.known == shard {
             // We were alone and assumed that our records were complete. Now there are peers with smaller shards, and
             // none knows all of ours.
-            if !sharding.is_assumed || is_known_to_peer || widest.is_none_or(|depth| depth <= part.depth()) {
+            if !sharding.is_assumed || is_known_to_peer || widest.is_none_or(|depth| depth <= shard.depth()) {
                 return;
             }
             sharding.known = Shard::NOTHING;
@@ -284,7 +285,7 @@ impl Directory {
         }
         match widest {
             _ if is_known_to_peer => {}
-            Some(depth) if self.sharding.known == Shard::NOTHING && depth > part.depth() => {
+            Some(depth) if self.sharding.known == Shard::NOTHING && depth > shard.depth() => {
                 self.count_members(context, now);
                 self.keep_own_names(context);
                 let given_up = self.registry.split_to(depth);
@@ -296,7 +297,7 @@ impl Directory {
             _ if (widest.is_none() || self.sharding.known == Shard::NOTHING)
                 && now >= self.sharding.incomplete_since + SHARD_SYNC_TIMEOUT =>
             {
-                self.sharding.known = part;
+                self.sharding.known = shard;
                 self.sharding.is_assumed = true;
                 self.push(DirectoryOutput::KnownShardChanged);
             }

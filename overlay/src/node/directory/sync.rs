@@ -54,10 +54,10 @@ impl Directory {
         let (agreeing, others): (Vec<&DirectoryPeer>, Vec<&DirectoryPeer>) =
             self.peers.connected().partition(|peer| self.agrees(peer));
         // In a sharded network, only peers whose shard overlaps with ours can help.
-        let part = self.compared_part();
+        let shard = self.compared_shard();
         let is_near = |peer: &&&DirectoryPeer| {
-            part.depth() > 0
-                && peer.reported.is_none_or(|(_, share)| part.common(share.part) != Shard::NOTHING)
+            shard.depth() > 0
+                && peer.reported.is_none_or(|(_, share)| shard.common(share.shard) != Shard::NOTHING)
         };
         let near: Vec<NodeId> = others.iter().filter(is_near).map(|peer| peer.node).collect();
         // Records of the latest kinds are held only by peers that use the latest revision, and private ones only by
@@ -103,7 +103,7 @@ impl Directory {
 
     /// Compares a peer's digest with ours for the shard that both hold. If they differ, sends a summary of our records.
     pub(crate) fn compare_digests(&mut self, node: NodeId, digest: u64, share: ShardReport, now: Instant) {
-        let common = self.compared_part().common(share.part);
+        let common = self.compared_shard().common(share.shard);
         if share.scope != common {
             // The peer does not know our current shard yet. Our next ping or pong contains it.
             return self.sync.schedule_comparison(now);

@@ -193,8 +193,8 @@ fn a_name_in_another_shard_is_looked_up_at_a_peer() {
     };
     let found = DirectoryOutput::Found { name: name.clone(), is_answered: true };
     assert_eq!(find(&mut bench), std::slice::from_ref(&found), "without shards, we know all names");
-    let part = Shard::around(ShardKey::of_name("web"), 1);
-    bench.report(b, 0, ShardReport { part, scope: part, known: part });
+    let shard = Shard::around(ShardKey::of_name("web"), 1);
+    bench.report(b, 0, ShardReport { shard, scope: shard, known: shard });
     assert_eq!(find(&mut bench), []);
     let outputs = bench.run(Duration::ZERO);
     assert!(outputs.contains(&DirectoryOutput::NeedSession(b)));

@@ -164,12 +164,12 @@ impl ConnectionManager {
 /// Members of our shard to keep sessions with: the nearest ones in each half of it. Between them they hold all
 /// records that we should have.
 fn wanted_replicas(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
-    let part = context.directory.registry().part();
-    if part == Shard::WHOLE {
+    let shard = context.directory.registry().shard();
+    if shard == Shard::WHOLE {
         return vec![];
     }
     let own = context.directory.registry().position();
-    let near_half = Shard::around(own, part.depth() + 1);
+    let near_half = Shard::around(own, shard.depth() + 1);
     let position = |peer: &Peer| context.directory.position_of(&peer.node);
     let rank = |peer: &Peer| (peer.state(now) == PeerState::Offline, own.distance(position(peer)), peer.node);
     let nearest = |half: Shard| {

@@ -59,7 +59,7 @@ impl Node {
             is_revoked: self.membership.is_revoked(),
             naming: &self.naming,
             peers: &self.transport.peers,
-            known: self.directory.known_part(),
+            known: self.directory.known_shard(),
             was_asked: &|name| self.directory.was_asked(name, now),
             today: self.today(now),
         })
@@ -71,7 +71,7 @@ impl Node {
             CertificatesOutput::NeedSession(node) => self.transport.peers.need_session(&node, now),
             CertificatesOutput::Signed(node, name) => self.log_certificate(node, &name, now),
             CertificatesOutput::LookUp(name) => {
-                if !self.directory.known_part().covers(ShardKey::of_name(name.as_str())) {
+                if !self.directory.known_shard().covers(ShardKey::of_name(name.as_str())) {
                     self.directory_mut().find(&name, now);
                 }
             }

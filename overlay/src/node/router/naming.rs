@@ -54,7 +54,7 @@ impl Node {
         while is_due {
             let facts = NamingInputs {
                 unix_s: self.unix_s(now),
-                known: self.directory.known_part(),
+                known: self.directory.known_shard(),
                 was_asked: &|name| self.directory.was_asked(name, now),
                 has_agreement: &|| self.directory.has_agreement(),
             };

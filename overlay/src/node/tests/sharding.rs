@@ -171,9 +171,9 @@ fn a_restarted_node_adopts_and_fetches_the_shard_of_its_replicas() {
 #[test]
 fn a_shard_recovers_after_all_its_replicas_restart() {
     let mut lab = crowded();
-    let part = lab.machines[0].node.directory.registry().part();
+    let shard = lab.machines[0].node.directory.registry().shard();
     let (like, unlike): (Vec<usize>, Vec<usize>) =
-        (0..MACHINES).partition(|at| part.covers(lab.machines[*at].node.directory.registry().position()));
+        (0..MACHINES).partition(|at| shard.covers(lab.machines[*at].node.directory.registry().position()));
     assert!(!unlike.is_empty(), "some nodes must hold other shards");
     like.iter().for_each(|at| lab.machines[*at].is_up = false);
     lab.run(30 * SECOND);

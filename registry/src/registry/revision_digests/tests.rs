@@ -86,8 +86,8 @@ fn a_digest_equals_that_of_a_node_with_that_revision() {
     for each in [3, 200] {
         let new = filled(each, Revision::SECOND);
         let old = filled(each, Revision::FIRST);
-        for part in [Shard::WHOLE, Shard::NOTHING, Shard::around(wire::ShardKey::of_name("x"), 2)] {
-            let of = |registry: &Registry, revision| registry.digest_in(part, revision);
+        for shard in [Shard::WHOLE, Shard::NOTHING, Shard::around(wire::ShardKey::of_name("x"), 2)] {
+            let of = |registry: &Registry, revision| registry.digest_in(shard, revision);
             assert_eq!(of(&new, Revision::FIRST), of(&old, Revision::FIRST));
             assert_ne!(of(&new, Revision::SECOND), of(&old, Revision::SECOND));
             assert_eq!(
@@ -95,7 +95,7 @@ fn a_digest_equals_that_of_a_node_with_that_revision() {
                 of(&new, Revision::SECOND),
                 "a later revision must get the digest of all our records"
             );
-            assert_eq!(new.summary(part, Revision::FIRST), old.summary(part, Revision::FIRST));
+            assert_eq!(new.summary(shard, Revision::FIRST), old.summary(shard, Revision::FIRST));
         }
         assert_eq!(new.digest(), new.digest_in(Shard::WHOLE, Revision::CURRENT));
     }

@@ -65,7 +65,7 @@ fn take(registry: &mut Registry, record: &Record) -> (Merge, Vec<Key>) {
 /// number of messages.
 fn compare(a: &mut Registry, b: &mut Registry) -> usize {
     let mut count = 0;
-    let mut to_b = a.summary(a.part().common(b.part()), NEWEST);
+    let mut to_b = a.summary(a.shard().common(b.shard()), NEWEST);
     while !to_b.is_empty() {
         let to_a: Vec<Message> = to_b.drain(..).flat_map(|message| consume(b, message)).collect();
         to_b = to_a.into_iter().flat_map(|message| consume(a, message)).collect();
@@ -97,7 +97,7 @@ fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
 /// Compares until the common records are equal.
 fn agree(a: &mut Registry, b: &mut Registry) {
     for _ in 0..50 {
-        let common = a.part().common(b.part());
+        let common = a.shard().common(b.shard());
         if a.digest_in(common, NEWEST) == b.digest_in(common, NEWEST) {
             return;
         }
@@ -107,8 +107,8 @@ fn agree(a: &mut Registry, b: &mut Registry) {
     panic!("the exchange must terminate");
 }
 
-fn all_in(registry: &Registry, part: Shard) -> Vec<Record> {
-    registry.iter().filter(|record| part.covers_hash(record.key_hash())).cloned().collect()
+fn all_in(registry: &Registry, shard: Shard) -> Vec<Record> {
+    registry.iter().filter(|record| shard.covers_hash(record.key_hash())).cloned().collect()
 }
 
 #[test]
@@ -116,18 +116,18 @@ fn the_shard_splits_when_records_exceed_the_limit() {
     let records = claims(400);
     let mut registry = of_node(1, 100, &[]);
     for (n, record) in records.iter().enumerate() {
-        let depth = registry.part().depth();
+        let depth = registry.shard().depth();
         let (merge, given_up) = take(&mut registry, record);
         assert_eq!(merge == Merge::OtherShard, !registry.covers(&name(n)) && given_up.is_empty());
         assert!(registry.in_shard() <= 100);
-        assert_eq!(given_up.is_empty(), registry.part().depth() == depth);
-        assert!(n >= 100 || registry.part() == Shard::WHOLE);
+        assert_eq!(given_up.is_empty(), registry.shard().depth() == depth);
+        assert!(n >= 100 || registry.shard() == Shard::WHOLE);
     }
-    assert!((2..=4).contains(&registry.part().depth()), "{:?}", registry.part());
-    let expected: Vec<_> = records.iter().filter(|r| registry.part().covers_hash(r.key_hash())).collect();
+    assert!((2..=4).contains(&registry.shard().depth()), "{:?}", registry.shard());
+    let expected: Vec<_> = records.iter().filter(|r| registry.shard().covers_hash(r.key_hash())).collect();
     assert_eq!((registry.len(), registry.in_shard()), (expected.len(), expected.len()));
     assert!(expected.iter().all(|record| registry.get(&record.key()) == Some(record)));
-    assert_eq!(registry.part(), Shard::around(registry.position(), registry.part().depth()));
+    assert_eq!(registry.shard(), Shard::around(registry.position(), registry.shard().depth()));
     let total: usize = registry.totals.values().sum();
     assert_eq!((registry.deadlines.len(), total), (registry.len(), registry.len()));
 }
@@ -135,7 +135,7 @@ fn the_shard_splits_when_records_exceed_the_limit() {
 #[test]
 fn records_up_to_the_limit_are_fully_replicated() {
     let registry = of_node(1, 100, &claims(100));
-    assert_eq!((registry.part(), registry.len(), registry.overflows()), (Shard::WHOLE, 100, false));
+    assert_eq!((registry.shard(), registry.len(), registry.overflows()), (Shard::WHOLE, 100, false));
     assert_eq!(Registry::default().shard_state.max, FULL_REPLICATION_MAX);
 }
 
@@ -143,7 +143,7 @@ fn records_up_to_the_limit_are_fully_replicated() {
 fn an_evicted_record_is_accepted_again_after_a_merge() {
     let records = claims(200);
     let mut registry = of_node(1, 150, &records);
-    assert_eq!(registry.part().depth(), 1);
+    assert_eq!(registry.shard().depth(), 1);
     let beyond = records.iter().find(|record| !registry.is_in_shard(record.key_hash())).unwrap();
     assert_eq!(take(&mut registry, beyond).0, Merge::OtherShard);
     assert!(
@@ -151,7 +151,7 @@ fn an_evicted_record_is_accepted_again_after_a_merge() {
             && registry.next_sequence(&beyond.key()) == 1
     );
     registry.merge();
-    assert_eq!(registry.part(), Shard::WHOLE);
+    assert_eq!(registry.shard(), Shard::WHOLE);
     assert_eq!(take(&mut registry, beyond).0, Merge::New);
 }
 
@@ -163,14 +163,14 @@ fn own_and_pinned_records_are_never_evicted() {
     let mut registry = of_node(1, 50, &own);
     assert!(registry.keep(&kept));
     records.iter().for_each(|record| drop(take(&mut registry, record)));
-    assert!(registry.part().depth() >= 2);
+    assert!(registry.shard().depth() >= 2);
     assert!(own.iter().all(|record| registry.get(&record.key()).is_some()));
     assert!(registry.get(&records[7].key()).is_some() && registry.shard_state.kept.contains(kept.as_str()));
-    let beside = registry.len() - all_in(&registry, registry.part()).len();
+    let beside = registry.len() - all_in(&registry, registry.shard()).len();
     let in_shard = registry.in_shard();
     assert!(in_shard <= 50 && (8..=21).contains(&beside), "{in_shard} {beside}");
     // Records outside the shard are not compared.
-    let common = registry.part();
+    let common = registry.shard();
     let mut other = of_node(1, 50, &records);
     let _ = other.split_to(common.depth());
     agree(&mut registry, &mut other);
@@ -218,11 +218,11 @@ fn nodes_compare_only_the_overlap_of_their_shards() {
                 Record::sign(body, &key(owner)).unwrap()
             };
             let _ = (take(&mut a, &member(9)), take(&mut b, &member(10)));
-            let common = a.part().common(b.part());
+            let common = a.shard().common(b.shard());
             agree(&mut a, &mut b);
             assert_eq!(all_in(&a, common), all_in(&b, common), "{depths:?} {owners:?}");
             assert!([9, 10].iter().all(|owner| a.of_owner(Kind::Member, node(*owner)).count() == 1));
-            assert!([&a, &b].iter().all(|one| all_in(one, one.part()).len() == one.in_shard()));
+            assert!([&a, &b].iter().all(|one| all_in(one, one.shard()).len() == one.in_shard()));
             let expected = records.iter().filter(|record| common.covers_hash(record.key_hash())).count();
             assert_eq!(all_in(&a, common).len(), expected);
         }
@@ -263,7 +263,7 @@ fn an_overflowing_node_keeps_a_share_for_name_claims() {
         assert!(registry.in_shard() <= 20);
     }
     let count = |kind| registry.of_kind(kind).count();
-    assert!(registry.overflows() && registry.part() == Shard::WHOLE);
+    assert!(registry.overflows() && registry.shard() == Shard::WHOLE);
     assert_eq!((count(Kind::Claim), count(Kind::Service)), (6, 14));
     let own = (100..110).map(|n| claim(1, n, 1));
     assert!(own.into_iter().all(|record| take(&mut registry, &record).0 == Merge::New));
@@ -281,7 +281,7 @@ fn app_leases(count: usize) -> Vec<Record> {
 fn application_records_are_sharded_by_their_full_names() {
     let records = app_leases(200);
     let registry = of_node(1, 60, &records);
-    assert!(registry.part().depth() >= 1 && registry.in_shard() <= 60);
+    assert!(registry.shard().depth() >= 1 && registry.in_shard() <= 60);
     for (n, record) in records.iter().enumerate() {
         let name = format!("hub/topic/{n}");
         let held: Vec<&Record> = registry.of_name(&name).collect();
@@ -304,9 +304,9 @@ fn an_overflowing_node_evicts_application_records_first() {
 #[test]
 fn a_shard_grows_when_replicas_are_too_few() {
     let mut registry = of_node(1, 100, &claims(400));
-    assert!(registry.part().depth() >= 2);
+    assert!(registry.shard().depth() >= 2);
     registry.allow_depth(1);
-    assert_eq!(registry.part(), Shard::around(registry.position(), 1));
+    assert_eq!(registry.shard(), Shard::around(registry.position(), 1));
     assert!(registry.split().is_empty() && !registry.can_grow());
 }
 

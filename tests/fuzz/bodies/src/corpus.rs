@@ -335,8 +335,8 @@ fn messages() -> Vec<Seed> {
     let entries = vec![HaveEntry { key: hash, sequence: 3 }];
     let observed = candidates().pop();
     let found = record.bytes().to_vec().into();
-    let part = Shard::around(ShardKey::of_name("web"), 3);
-    let share = ShardReport { part, scope: Shard::NOTHING, known: part };
+    let shard = Shard::around(ShardKey::of_name("web"), 3);
+    let share = ShardReport { shard, scope: Shard::NOTHING, known: shard };
     let control = [
         ("ping", Message::Ping { token: 1, digest: u64::MAX, share: None }),
         ("ping-part", Message::Ping { token: 1, digest: 2, share: Some(share) }),

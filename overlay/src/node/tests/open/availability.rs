@@ -24,9 +24,9 @@ fn apply(lab: &mut Lab, link: &Invite) -> usize {
 fn a_stranger_cannot_make_the_network_look_sharded() {
     let (mut lab, _) = garden();
     let to = lab.id(0);
-    let part = Shard::around(ShardKey::of_node(&to), 8);
+    let shard = Shard::around(ShardKey::of_node(&to), 8);
     let lie =
-        Message::Ping { token: 1, digest: 1, share: Some(ShardReport { part, scope: part, known: part }) };
+        Message::Ping { token: 1, digest: 1, share: Some(ShardReport { shard, scope: shard, known: shard }) };
     lab.command(1, |node, now| node.send(&to, &lie, now));
     lab.machines[1].is_up = false;
     lab.run(2 * SECOND);
