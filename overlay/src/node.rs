@@ -155,7 +155,7 @@ pub struct Params {
     pub test_port: u16,
     /// 32 bytes of entropy.
     pub seed: [u8; 32],
-    /// Wall clock, in seconds since 1970.
+    /// The system clock, in seconds since 1970.
     pub unix_s: u64,
 }
 
@@ -258,9 +258,9 @@ impl Node {
         self.with_directory(|directory, context| directory.publish_app_records(context, now), now);
         self.with_directory(|directory, context| directory.reveal_own_records(context, now), now);
         let known = self.directory.known_shard();
-        let unix_s = self.unix_s(now);
+        let network_s = self.network_s(now);
         // Callers may read the zone before the first poll. The next one is due without a pause.
-        self.with_naming(|naming, context| naming.make_zone(context, known, unix_s), now);
+        self.with_naming(|naming, context| naming.make_zone(context, known, network_s), now);
         self.run_access(now);
         self.access_mut().report_policy(now);
         self.start_open_network(now);

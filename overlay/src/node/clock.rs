@@ -6,6 +6,8 @@
 //! A lease is dated by one node and checked by another, so nodes need the same time more than the right one. Each
 //! handshake contains the sender's system clock, and a node whose own clock is outvoted uses that of its peers: the
 //! *network time*. The system clock itself is never set.
+//!
+//! In names, `system_s` is the system clock, and `network_s` the network time. `unix_s` is a date from any clock.
 
 use super::Node;
 use crate::limits::{CLOCK_ERROR_S_MAX, CLOCK_READING_LIFE, CLOCK_STEP_S, CLOCK_VOTERS_MAX};
@@ -50,19 +52,19 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// `unix_s` is the system clock at `now`.
-    pub(super) fn new(unix_s: u64, now: Instant) -> Self {
-        Self { system: ClockReading { unix_s, at: now }, correction_s: 0 }
+    /// `system_s` is the system clock at `now`.
+    pub(super) fn new(system_s: u64, now: Instant) -> Self {
+        Self { system: ClockReading { unix_s: system_s, at: now }, correction_s: 0 }
     }
 
     /// The network time.
-    pub(super) fn unix_s(&self, now: Instant) -> u64 {
+    pub(super) fn network_s(&self, now: Instant) -> u64 {
         self.system_s(now).saturating_add_signed(self.correction_s)
     }
 
     /// The network time when the system clock was last read, for dates that may be some seconds late.
     pub(super) fn last_set_s(&self) -> u64 {
-        self.unix_s(self.system.at)
+        self.network_s(self.system.at)
     }
 
     /// This machine's own clock, which no peer can influence.
@@ -83,16 +85,16 @@ struct Vote {
 
 impl Node {
     /// The network time, in seconds since 1970.
-    pub(super) fn unix_s(&self, now: Instant) -> u64 {
-        self.clock.unix_s(now)
+    pub(super) fn network_s(&self, now: Instant) -> u64 {
+        self.clock.network_s(now)
     }
 }
 
 impl ClockCommands<'_> {
     /// Notes the system clock, in seconds since 1970. Sessions and timers use monotonic time, so it does not affect them.
-    pub fn handle_wall_clock(&mut self, unix_s: u64, now: Instant) {
-        let is_step = unix_s.abs_diff(self.node.clock.system_s(now)) > CLOCK_STEP_S;
-        self.node.clock.system = ClockReading { unix_s, at: now };
+    pub fn handle_wall_clock(&mut self, system_s: u64, now: Instant) {
+        let is_step = system_s.abs_diff(self.node.clock.system_s(now)) > CLOCK_STEP_S;
+        self.node.clock.system = ClockReading { unix_s: system_s, at: now };
         if is_step {
             // The clock was set, or the machine has slept. Our readings of other clocks are then as outdated as their
             // readings of ours.

@@ -77,8 +77,8 @@ pub(super) struct Context<'a> {
     pub(super) epoch: u32,
     /// Returns the service names that this node publishes under or claims.
     pub(super) own_services: &'a dyn Fn() -> BTreeSet<Name>,
-    /// Wall clock, in seconds since 1970.
-    pub(super) unix_s: u64,
+    /// The network time, in seconds since 1970.
+    pub(super) network_s: u64,
     /// This machine's own clock, in seconds since 1970.
     pub(super) system_s: u64,
 }

@@ -20,7 +20,7 @@ use wire::record::Content;
 impl Node {
     /// Does the regular upkeep.
     pub(super) fn review_ephemerals(&mut self, now: Instant) {
-        if self.claims().roles.is_ephemeral && self.directory.is_renewal_due(self.unix_s(now), now) {
+        if self.claims().roles.is_ephemeral && self.directory.is_renewal_due(self.network_s(now), now) {
             self.renew_own_lease(now);
         }
         self.remove_ended_ephemerals(now);

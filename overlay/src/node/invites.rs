@@ -60,7 +60,7 @@ impl Node {
     /// The invites of all admins, in the order of their expiry, until [`wire::invite::MEMORY_S`] after that.
     #[must_use]
     pub fn invites(&self, now: Instant) -> Vec<InviteView> {
-        self.membership.invite_views(self.unix_s(now))
+        self.membership.invite_views(self.network_s(now))
     }
 
     /// Cancels the invite whose id begins with `prefix`, and returns it as it was before. Machines that an admin has
@@ -119,7 +119,7 @@ impl Node {
         const REJOIN: &str = "Run `hopmesh leave`, then `hopmesh join` with a new invite.";
         let own = self.members().own();
         let expires_s = own.terms()?.expires_s;
-        let left_s = own.claims().expires_s.saturating_sub(self.unix_s(now));
+        let left_s = own.claims().expires_s.saturating_sub(self.network_s(now));
         match self.members().objection(own) {
             _ if left_s == 0 => Some(format!("No admin has confirmed this machine in time. {REJOIN}")),
             Some(Objection::Use(InvalidUse::Surplus)) => {
@@ -134,7 +134,7 @@ impl Node {
             Some(Objection::Displaced) => Some(
                 "The name or the address of this provisional member is taken, so other machines refuse it: start an admin's machine, which replaces them.".to_owned(),
             ),
-            None | Some(Objection::Unrecorded | Objection::Left) => (self.unix_s(now) > expires_s + left_s).then(|| {
+            None | Some(Objection::Unrecorded | Objection::Left) => (self.network_s(now) > expires_s + left_s).then(|| {
                 format!("This provisional membership ends in {}: start an admin's machine, which confirms it.", rough_time(left_s))
             }),
         }

@@ -166,7 +166,7 @@ impl Node {
 
     /// Adds the number of machines of each ephemeral invite that has expired, before nodes forget the invite.
     fn log_ephemeral_counts(&mut self, now: Instant) {
-        let ended_s = self.unix_s(now).saturating_sub(EPHEMERAL_COUNT_DELAY_S);
+        let ended_s = self.network_s(now).saturating_sub(EPHEMERAL_COUNT_DELAY_S);
         let members = self.membership.members();
         self.counted_invites.retain(|id| members.invite(id).is_some());
         let mut counts = vec![];

@@ -80,7 +80,7 @@ pub(super) struct Context<'a> {
     /// Protects against floods of enrolments.
     pub(super) limiter: &'a HandshakeLimiter,
     /// The network time, in seconds since 1970.
-    pub(super) unix_s: u64,
+    pub(super) network_s: u64,
     /// This machine's own clock, in seconds since 1970.
     pub(super) system_s: u64,
     pub(super) random: &'a mut Random,

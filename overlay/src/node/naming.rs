@@ -118,8 +118,8 @@ impl<'a> Context<'a> {
 /// Further inputs that naming needs for the work that is due.
 #[derive(Clone, Copy)]
 pub(super) struct NamingInputs<'a> {
-    /// The wall clock, in seconds since 1970.
-    pub(super) unix_s: u64,
+    /// The network time, in seconds since 1970.
+    pub(super) network_s: u64,
     /// The shard in which a missing record means that it does not exist.
     pub(super) known: Shard,
     /// Whether the members that hold a name of another shard have been asked for its records.

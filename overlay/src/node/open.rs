@@ -176,7 +176,7 @@ impl Node {
 
     /// Drops the records of public members whose lease has ended. All nodes do that without a message.
     fn end_listings(&mut self, now: Instant) {
-        for node in self.membership.end_leases(self.unix_s(now)) {
+        for node in self.membership.end_leases(self.network_s(now)) {
             self.directory.forget_listing(node);
             self.peering.link_states.forget(node);
             self.forget_offers(node, now);
@@ -189,7 +189,7 @@ impl Node {
     fn forget_absent(&mut self, now: Instant) {
         let members = self.membership.members();
         let peers = &self.transport.peers;
-        let unix_s = self.unix_s(now);
+        let network_s = self.network_s(now);
         let before = std::mem::take(&mut self.sweep.absent);
         let mut gone = vec![];
         // A contact whose credential we do not know yet may be our only way into the network. But if stored contacts
@@ -198,7 +198,7 @@ impl Node {
         for peer in peers.values().filter(|peer| !members.is_listed(&peer.node)) {
             let chain = members.chain(&peer.node);
             let is_absent = !peer.is_connected() && (chain.is_some() || !keeps_contacts);
-            if chain.is_some_and(|chain| has_lease_ended(chain.claims(), unix_s))
+            if chain.is_some_and(|chain| has_lease_ended(chain.claims(), network_s))
                 || (is_absent && before.contains(&peer.node))
             {
                 gone.push(peer.node);

@@ -153,7 +153,7 @@ pub(crate) struct Context<'a> {
     /// The networks that this machine is attached to.
     pub(super) naming: &'a Naming,
     /// The network time, in seconds since 1970.
-    pub(super) unix_s: u64,
+    pub(super) network_s: u64,
     /// This machine's own clock, in seconds since 1970.
     pub(super) system_s: u64,
     /// For keys, tokens and jitter.

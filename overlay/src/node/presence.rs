@@ -60,7 +60,7 @@ impl PresenceQueries<'_> {
     /// The presence of all members and guests, by their IPv6 mesh addresses.
     #[must_use]
     pub fn presence(self, now: Instant) -> BTreeMap<Ipv6Addr, Presence> {
-        let unix_s = self.node.unix_s(now);
+        let network_s = self.node.network_s(now);
         let own = self.node.identity.node();
         let mut reported = self.reported_sightings();
         // Our own observations are newer than our records.
@@ -73,12 +73,13 @@ impl PresenceQueries<'_> {
                 .map(|it| (own, *it)),
         );
         let online = self.online_nodes(&reported, now);
-        let reports = Reports::new(&reported, unix_s);
+        let reports = Reports::new(&reported, network_s);
         let presence = |address: Ipv6Addr, is_online: Option<bool>, reported_s: Option<u64>| {
             let stored_s = self.node.sightings.last_seen.get(&address).copied();
-            let last_seen_s = if is_online == Some(true) { Some(unix_s) } else { stored_s.max(reported_s) };
-            let past_s = last_seen_s.filter(|seen_s| *seen_s <= unix_s.saturating_add(CLOCK_SKEW_S));
-            let age = past_s.map(|seen_s| Duration::from_secs(unix_s.saturating_sub(seen_s)));
+            let last_seen_s =
+                if is_online == Some(true) { Some(network_s) } else { stored_s.max(reported_s) };
+            let past_s = last_seen_s.filter(|seen_s| *seen_s <= network_s.saturating_add(CLOCK_SKEW_S));
+            let age = past_s.map(|seen_s| Duration::from_secs(network_s.saturating_sub(seen_s)));
             Presence { is_online, last_seen_s, age }
         };
         let mut all = BTreeMap::new();

@@ -25,7 +25,7 @@ impl AccessCommands<'_> {
         parents: Vec<ChunkId>,
         now: Instant,
     ) -> Result<ChunkId, CommandError> {
-        let signed_s = self.node.unix_s(now);
+        let signed_s = self.node.network_s(now);
         self.node.membership.must_be_admin()?;
         if self.node.access().policy().files.is_none() && !files.contains_key(files::RULES) {
             return Err(CommandError::PolicyMissing);

@@ -66,7 +66,8 @@ impl AccessQueries<'_> {
     pub fn policy_warnings(self, files: &PolicyFiles, document: &Document, now: Instant) -> Vec<String> {
         let needed = document.revision();
         let has_rego = !files::rego(files).is_empty();
-        let is_ahead = self.node.access.required() > Some(self.node.unix_s(now).saturating_add(CLOCK_SKEW_S));
+        let is_ahead =
+            self.node.access.required() > Some(self.node.network_s(now).saturating_add(CLOCK_SKEW_S));
         let obstacle = |machine: &MachinePolicy| {
             let revision = machine.revision.unwrap_or(Revision::OLDEST_SUPPORTED);
             match &machine.report {

@@ -78,7 +78,7 @@ impl Directory {
         if is_our_lease || is_postdated(record, context) {
             return Duration::MAX;
         }
-        Duration::from_secs(context.unix_s.saturating_sub(record.body().not_before_s))
+        Duration::from_secs(context.network_s.saturating_sub(record.body().not_before_s))
     }
 }
 
@@ -86,7 +86,7 @@ impl Directory {
 pub(super) fn is_postdated(record: &Record, context: &Context<'_>) -> bool {
     let body = record.body();
     let is_lease = body.kind.has_credential() && record.ttl().is_some();
-    is_lease && body.not_before_s > context.unix_s.saturating_add(CLOCK_SKEW_S)
+    is_lease && body.not_before_s > context.network_s.saturating_add(CLOCK_SKEW_S)
 }
 
 /// Whether new claims lack a tag, a service name or a subnet that the old ones have.

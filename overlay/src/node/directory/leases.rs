@@ -27,7 +27,7 @@ impl Directory {
             return;
         }
         let lease =
-            Lease { sequence: self.next_sequence(key, now), not_before_s: context.unix_s, ttl_s, labels };
+            Lease { sequence: self.next_sequence(key, now), not_before_s: context.network_s, ttl_s, labels };
         let signed = content.sign_lease(lease, &self.signing);
         let contents = |record: &Record| (record.body().payload.clone(), record.body().labels.clone());
         let is_changed =
@@ -157,6 +157,6 @@ pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
         Authority::AnyAdmin => context.members.is_admin(&body.owner),
     };
     let end = body.not_before_s.saturating_add(body.ttl_s.into());
-    let has_expired = record.ttl().is_some() && context.unix_s > end.saturating_add(CLOCK_SKEW_S);
+    let has_expired = record.ttl().is_some() && context.network_s > end.saturating_add(CLOCK_SKEW_S);
     may_sign && !has_expired && !is_postdated(record, context)
 }

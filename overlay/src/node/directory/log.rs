@@ -59,7 +59,7 @@ impl Directory {
         let number = parents.first().map_or(1, |latest| latest.number.saturating_add(1));
         // A thief of our key may have used the highest number.
         parents.retain(|parent| parent.number < number);
-        let entry = LogEntry { number, parents, signed_s: context.unix_s, change };
+        let entry = LogEntry { number, parents, signed_s: context.network_s, change };
         self.put(Content::LogEntry { entry }, number, context, now);
     }
 

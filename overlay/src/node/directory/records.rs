@@ -28,7 +28,7 @@ impl Verified {
     /// [`AGE_SLACK`]. If our clock is behind the owner's, a lease lives slightly longer.
     pub(super) fn parse(bytes: &[u8], age_s: Option<u32>, context: &Context<'_>) -> Option<Self> {
         let record = Record::verify(bytes).ok()?;
-        let signed = Duration::from_secs(context.unix_s.saturating_sub(record.body().not_before_s));
+        let signed = Duration::from_secs(context.network_s.saturating_sub(record.body().not_before_s));
         let age = Duration::from_secs(age_s.unwrap_or(0).into()).min(signed + AGE_SLACK);
         Some(Self { content: record.content(&context.members.id()).ok()?, record, age })
     }
@@ -83,7 +83,7 @@ impl Directory {
 
     /// Signs a record whose sequence is shared by all admins, and broadcasts it.
     pub(crate) fn put(&mut self, content: Content, sequence: u64, context: &Context<'_>, now: Instant) {
-        self.merge_own(content.sign(sequence, context.unix_s, &self.signing, None), content, context, now);
+        self.merge_own(content.sign(sequence, context.network_s, &self.signing, None), content, context, now);
     }
 
     /// Adds and broadcasts a record, if this node could sign it.
@@ -118,7 +118,7 @@ impl Directory {
             let Ok(content) = record.content(&context.members.id()) else { continue };
             let sequence = self.next_sequence(&record.key(), now);
             let body =
-                Body { sequence, not_before_s: context.unix_s, revision: None, ..record.body().clone() };
+                Body { sequence, not_before_s: context.network_s, revision: None, ..record.body().clone() };
             self.merge_own(Record::sign(body, &self.signing), content, context, now);
         }
     }
@@ -127,7 +127,7 @@ impl Directory {
         let Verified { record, content, age } = verified;
         if !is_acceptable(&record, context)
             || is_ahead(&record, &content, context.system_s)
-            || is_outdated_invite(&content, context.unix_s)
+            || is_outdated_invite(&content, context.network_s)
             || self.is_invalid(&record, &content, context)
             || is_of_invented_node(&content, context.members)
             || self.apply_public_quota(record.body().owner, &content, context, now)
@@ -201,7 +201,7 @@ impl Directory {
             || (record.body().kind.is_private() && context.members.own().claims().roles.is_public())
             || is_of_former_admin(content, context.members)
             || self.is_outside_log(record, context)
-            || Members::exceeds_lease(content, context.unix_s)
+            || Members::exceeds_lease(content, context.network_s)
             || context.members.lacks_admission(content)
             || matches!(content, Content::Invite { by, invite, fact }
                 if !context.members.accepts_fact(by, invite, fact))
@@ -287,7 +287,7 @@ impl Directory {
             Some(root) if root.verifying_key().to_bytes() == key.owner.0 => root,
             Some(_) | None => &self.signing,
         };
-        self.merge_own(content.sign(sequence, context.unix_s, key, root), content.clone(), context, now);
+        self.merge_own(content.sign(sequence, context.network_s, key, root), content.clone(), context, now);
     }
 
     /// The stored records, for the state file. Leases have their own file.

@@ -66,7 +66,7 @@ impl Bench {
             is_revoked: false,
             epoch: 0,
             own_services: &own_services,
-            unix_s: UNIX_S,
+            network_s: UNIX_S,
             system_s: UNIX_S,
         };
         input(&mut self.directory, &context, self.now)

@@ -158,7 +158,7 @@ impl Membership {
             return Err(EnrolmentRefusal::Revoked);
         }
         let would_skip = self.admissions.places.will_skip();
-        let grant = self.admissions.places.admit(verified.applicant, share, context.unix_s)?;
+        let grant = self.admissions.places.admit(verified.applicant, share, context.network_s)?;
         // Unless the skip is written, a second crash would lead to the same addresses again.
         let has_skipped = would_skip && !self.admissions.places.will_skip();
         let is_urgent = has_skipped || self.admissions.granted.is_multiple_of(PLACES_UNWRITTEN_MAX);
@@ -169,7 +169,7 @@ impl Membership {
         let mut claims =
             self.new_claims(node, verified.noise_key, name.clone(), grant.address, false, context);
         claims.roles.admission = if grant.is_listed { Admission::Listed } else { Admission::Unlisted };
-        claims.not_before_s = context.unix_s;
+        claims.not_before_s = context.network_s;
         claims.expires_s = grant.expires_s;
         claims.serial = claims.serial.max(verified.serial.saturating_add(1));
         if verified.applicant.former != Some(grant.address) {

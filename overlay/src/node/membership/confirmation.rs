@@ -174,7 +174,9 @@ impl Membership {
             self.members.iter().all(|claims| is_reached(claims.node))
         };
         let is_expired = |invite: &&KnownInvite| {
-            let Some(expired_s) = context.unix_s.checked_sub(invite.terms().expires_s) else { return false };
+            let Some(expired_s) = context.network_s.checked_sub(invite.terms().expires_s) else {
+                return false;
+            };
             invite.closed_s.is_none()
                 && invite.terms().may_be_provisional()
                 && !invite.is_used_up()
@@ -192,7 +194,7 @@ impl Membership {
     pub(super) fn close_invite(&mut self, id: &InviteId, context: &Context<'_>) {
         let Some(invite) = self.members.invite(id).filter(|invite| invite.closed_s.is_none()) else { return };
         // The uses that we know stay valid, even if another admin's clock is ahead of ours.
-        let closed_s = Some(latest_use_s(invite).max(context.unix_s));
+        let closed_s = Some(latest_use_s(invite).max(context.network_s));
         let status = InviteStatus { closed_s, ..invite.status_of(context.identity.node()) };
         self.publish_fact(*id, InviteFact::Status(status));
     }
@@ -230,7 +232,7 @@ pub(super) fn copies<'a>(
             }
             InviteFact::Status(InviteStatus { closed_s: Some(closed_s), .. }) => {
                 // We close it as of now, but a cancellation stays one.
-                let now_s = context.unix_s.min(terms.expires_s.saturating_sub(1));
+                let now_s = context.network_s.min(terms.expires_s.saturating_sub(1));
                 let closed_s = latest_use_s(invite).max(now_s).max(*closed_s);
                 let mut status = invite.status_of(own);
                 status.closed_s = status.closed_s.or(Some(closed_s));
@@ -247,7 +249,7 @@ pub(super) fn copies<'a>(
 
 /// Whether we have room for refusals that rest on the records of others.
 fn has_few_revocations(context: &Context<'_>) -> bool {
-    let since_s = context.unix_s.saturating_sub(INVITE_MEMORY_S);
+    let since_s = context.network_s.saturating_sub(INVITE_MEMORY_S);
     let revocations = context.registry.of_owner(Kind::Revocation, context.identity.node());
     revocations.filter(|record| record.body().not_before_s > since_s).count() < RECENT_REFUSALS_MAX
 }

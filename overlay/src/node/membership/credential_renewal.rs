@@ -47,7 +47,7 @@ impl Membership {
 
     /// Finds credentials that expire soon.
     pub(super) fn find_expiring(&mut self, context: &Context<'_>) {
-        let ends_soon = |claims: &&Claims| claims.expires_s < context.unix_s + CREDENTIAL_LIFE_S / 3;
+        let ends_soon = |claims: &&Claims| claims.expires_s < context.network_s + CREDENTIAL_LIFE_S / 3;
         let expiring = self.members.invited().filter(ends_soon);
         self.outputs.extend(expiring.map(|claims| MembershipOutput::Continue(Step::Renew(claims.node))));
     }
@@ -83,7 +83,7 @@ impl Membership {
         let holds_name = context.naming.named_node(&claims.name, &self.members) == Some(claims.node);
         let is_free = |name: &Name| self.must_be_free(name, context).is_ok();
         if !holds_name && let Some(name) = (2..10_000).map(|n| claims.name.numbered(n)).find(is_free) {
-            claims = renamed(claims, name, context.unix_s);
+            claims = renamed(claims, name, context.network_s);
             // The lost name must become free when its new owner has gone.
             claims.former_name.take_if(|_| claims.roles.is_ephemeral);
         }

@@ -211,7 +211,7 @@ impl Membership {
             revocations: self.members.revocation_count(),
         };
         let mut network = self.members.network.clone();
-        network.secrets.replace(secret.clone(), context.unix_s);
+        network.secrets.replace(secret.clone(), context.network_s);
         self.push(MembershipOutput::WriteFirst { file: StateFile::Network, bytes: network.encode() });
         self.epochs.pending = Some(PendingEpoch { ticket: None, secret, epoch });
     }
@@ -238,7 +238,7 @@ impl Membership {
             self.epochs.due = self.epochs.due.map(|due| due.max(again));
             return;
         }
-        self.use_secret(secret, context.unix_s, now);
+        self.use_secret(secret, context.network_s, now);
         if !is_last_write {
             self.push(MembershipOutput::Write(StateFile::Network));
         }
@@ -269,7 +269,7 @@ impl Membership {
         let is_admin = self.members.is_admin(node);
         let is_named =
             !is_admin && self.epochs.latest.as_ref().is_some_and(|epoch| epoch.nodes.contains(node));
-        let is_accepted = |chain| self.refusal(chain, context.unix_s, context.system_s).is_none();
+        let is_accepted = |chain| self.refusal(chain, context.network_s, context.system_s).is_none();
         !is_named && self.members.chain(node).is_some_and(is_accepted)
     }
 
@@ -354,7 +354,7 @@ impl Membership {
                 let secret = NetworkSecret::new(epoch, secret.into());
                 let commitment = Commitment::of(&self.members.id(), &secret);
                 if self.missing_epoch().is_some_and(|missing| missing.commitment == commitment) {
-                    self.use_secret(secret, context.unix_s, now);
+                    self.use_secret(secret, context.network_s, now);
                     self.push(MembershipOutput::Write(StateFile::Network));
                     self.handle_epoch_records(context, now);
                 } else if secret.bytes() != self.members.network.secrets.current().bytes() {

@@ -24,7 +24,7 @@ impl Membership {
             id: issued.id,
             key: InviteKey::of_secret(&issued.secret),
             // Other nodes compare this with the network time.
-            expires_s: issued.expires_s.saturating_add(context.unix_s).saturating_sub(context.system_s),
+            expires_s: issued.expires_s.saturating_add(context.network_s).saturating_sub(context.system_s),
             role: issued.role,
             uses: issued.limit(),
             is_ephemeral: issued.is_ephemeral.is_some(),
@@ -48,7 +48,7 @@ impl Membership {
         let due = open.filter(|issued| lacks_record(&issued.id));
         let due: Vec<_> =
             due.map(|it| (self.terms_of(it, context), wire::invite::mac_key(&it.secret))).collect();
-        for (terms, mac_key) in due.into_iter().filter(|(terms, _)| is_remembered(terms, context.unix_s)) {
+        for (terms, mac_key) in due.into_iter().filter(|(terms, _)| is_remembered(terms, context.network_s)) {
             let id = terms.id;
             if self.members.invite(&id).is_none() {
                 let terms = terms.sign(&self.members.id(), &context.identity.signing);
@@ -193,7 +193,7 @@ impl Membership {
         };
         let matching: Vec<&KnownInvite> = self.members.invites().filter(has_prefix).collect();
         let view = match matching[..] {
-            [invite] => self.view_of(invite, context.unix_s),
+            [invite] => self.view_of(invite, context.network_s),
             [] => return Err(CommandError::NoSuchInvite(prefix.to_owned())),
             _ => return Err(CommandError::AmbiguousInvite(prefix.to_owned())),
         };
@@ -216,5 +216,5 @@ fn is_outdated(invite: &KnownInvite, context: &Context<'_>) -> bool {
     let is_outdated_at = |unix_s| !is_remembered(invite.terms(), unix_s);
     // Also after a confirmation or a cancellation, which other nodes may still have to learn.
     let has_admitted = invite.facts().any(|(_, fact)| matches!(fact, InviteFact::Provisional(_)));
-    is_outdated_at(context.unix_s) && (!has_admitted || is_outdated_at(context.system_s))
+    is_outdated_at(context.network_s) && (!has_admitted || is_outdated_at(context.system_s))
 }

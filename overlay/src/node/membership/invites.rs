@@ -79,15 +79,15 @@ impl Membership {
         self.check_tags(request, role, context)?;
         let requested = request.address.map(|address| self.requested_ipv4(address)).transpose()?;
         let address = requested.map(|requested| self.free_address(Some(requested), None)).transpose()?;
-        let unix_s = context.system_s;
-        self.invites.retain(|i| i.expires_s + INVITE_MEMORY_S > unix_s);
+        let system_s = context.system_s;
+        self.invites.retain(|i| i.expires_s + INVITE_MEMORY_S > system_s);
         if self.invites.len() >= INVITES_MAX {
             return Err(CommandError::TooManyInvites);
         }
         let issued = IssuedInvite {
             id: InviteId(context.random.bytes()),
             secret: context.random.bytes().into(),
-            expires_s: unix_s + request.life.as_secs(),
+            expires_s: system_s + request.life.as_secs(),
             role,
             name: request.name.clone(),
             ipv4: address.map(u32::from),

@@ -124,7 +124,7 @@ impl Membership {
         // Holders of used and expired invites get an answer too, but from a separate budget.
         let is_open = match self.issued(&message.invite) {
             Some(issued) => self.is_open(issued, context.system_s),
-            None => self.answerable(&message.invite)?.is_open(context.unix_s),
+            None => self.answerable(&message.invite)?.is_open(context.network_s),
         };
         if !context.limiter.take_share(("enrolments", is_open), ENROLMENTS_PER_SECOND) {
             return None;

@@ -51,7 +51,7 @@ impl Membership {
         }
         let chain = self.members.own();
         let Claims { not_before_s, expires_s, roles, name, .. } = chain.claims();
-        let left_s = expires_s.saturating_sub(context.unix_s);
+        let left_s = expires_s.saturating_sub(context.network_s);
         let life_s = expires_s.saturating_sub(*not_before_s);
         let is_unlisted = roles.admission == Admission::Unlisted;
         let lacks_listing = listing == Some(Listing::Publisher) && is_unlisted;
@@ -61,9 +61,9 @@ impl Membership {
         let is_paused = self.lease.paused_until.is_some_and(|until| now < until) && !must_renew_at_once;
         let is_large = self.settings().limit > PUBLIC_MEMBERS_DEFAULT;
         let has_new_offer = is_large && is_unlisted && listing.is_some() && self.lease.asked.is_none();
-        let is_offer_due = has_new_offer && context.unix_s >= not_before_s.saturating_add(UPLINK_OFFER_S);
+        let is_offer_due = has_new_offer && context.network_s >= not_before_s.saturating_add(UPLINK_OFFER_S);
         // If the lease seems to lie in the future, our clock cannot tell when it ends.
-        let is_due = left_s <= life_s / 2 || context.unix_s.saturating_add(CLOCK_SKEW_S) < *not_before_s;
+        let is_due = left_s <= life_s / 2 || context.network_s.saturating_add(CLOCK_SKEW_S) < *not_before_s;
         if is_paused || !(is_due || is_offer_due || lacks_listing || is_void) {
             return;
         }
@@ -123,7 +123,7 @@ impl Membership {
 
     /// Whether a new lease has already ended, and earlier than ours: the admin's clock is slow.
     fn is_useless(&self, lease: &Claims, context: &Context<'_>) -> bool {
-        has_lease_ended(lease, context.unix_s) && lease.expires_s < self.members.own().claims().expires_s
+        has_lease_ended(lease, context.network_s) && lease.expires_s < self.members.own().claims().expires_s
     }
 
     fn fail_attempt(&mut self, error: JoinError, context: &mut Context<'_>, now: Instant) {

@@ -86,7 +86,7 @@ impl Membership {
         }
         // An earlier date would give it precedence over other provisional members.
         let is_recent =
-            |chain: &Chain| is_member || chain.claims().not_before_s + CLOCK_SKEW_S >= context.unix_s;
+            |chain: &Chain| is_member || chain.claims().not_before_s + CLOCK_SKEW_S >= context.network_s;
         if let Some(chain) =
             shown.filter(|chain| is_recent(chain) && self.is_free(chain, terms, joiner, context))
         {
@@ -102,7 +102,7 @@ impl Membership {
             terms: made.terms.bytes().to_vec().into(),
             name: name.clone(),
             ipv4: address.into(),
-            joined_s: context.unix_s.min(terms.expires_s.saturating_sub(1)),
+            joined_s: context.network_s.min(terms.expires_s.saturating_sub(1)),
         };
         self.offers.reserve(node, name, address, now);
         Ok(Decision::Offer(offer))

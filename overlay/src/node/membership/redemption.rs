@@ -108,7 +108,7 @@ impl Membership {
         let has_expired = match issued {
             Some(issued) => issued.seconds_left(context.system_s) == 0,
             // Peers must not revive an invite by outvoting our clock.
-            None => context.unix_s.max(context.system_s) >= terms.expires_s,
+            None => context.network_s.max(context.system_s) >= terms.expires_s,
         };
         if has_expired || invalid.is_some() {
             return Err(EnrolmentRefusal::Expired);
@@ -197,7 +197,7 @@ impl Membership {
         };
         if invite.use_by(&node).is_none_or(|known| known.is_provisional) {
             // With a slow clock, the date must not rank this machine before those that we know.
-            let at_s = latest_use_s(invite).max(context.unix_s);
+            let at_s = latest_use_s(invite).max(context.network_s);
             self.publish_fact(*id, InviteFact::Used { node, at_s });
         }
     }

@@ -61,7 +61,7 @@ impl Membership {
 
     /// Whether we may sign another credential on the word of this admin.
     pub(super) fn may_rely_on(&self, admin: NodeId, context: &Context<'_>) -> bool {
-        let since_s = context.unix_s.saturating_sub(INVITE_MEMORY_S);
+        let since_s = context.network_s.saturating_sub(INVITE_MEMORY_S);
         let recent = self.reliances.iter().filter(|it| it.admin == admin && it.at_s > since_s);
         recent.count() < RELIANCES_PER_ADMIN
     }
@@ -75,7 +75,7 @@ impl Membership {
             return;
         }
         // The admin can invent nodes that vote the network time back.
-        let reliance = Reliance { node: claims.node, admin, at_s: context.unix_s.max(context.system_s) };
+        let reliance = Reliance { node: claims.node, admin, at_s: context.network_s.max(context.system_s) };
         self.push(MembershipOutput::Log(reliance.action(&claims.name, &self.members.name_of(&admin))));
         if self.reliances.len() >= RELIANCES_MAX {
             self.reliances.remove(0);

@@ -46,8 +46,8 @@ impl Membership {
             return Err(CommandError::NameInPolicy(name));
         }
         // If our clock is far behind, the admin's clock decides.
-        let pause_s = pause_left_s(&claims, context.unix_s);
-        match self.reissue(renamed(claims, name.clone(), context.unix_s), context) {
+        let pause_s = pause_left_s(&claims, context.network_s);
+        match self.reissue(renamed(claims, name.clone(), context.network_s), context) {
             Err(CommandError::NotAdmin | CommandError::NotRoot) if is_own && !self.is_revoked => {
                 if (1..=RENAME_PAUSE_S).contains(&pause_s) {
                     return Err(CommandError::RenamedRecently(pause_s));
@@ -79,7 +79,7 @@ impl Membership {
         let former = claims
             .former_name
             .as_ref()
-            .filter(|former| former.name != *name && context.unix_s < former.until_s);
+            .filter(|former| former.name != *name && context.network_s < former.until_s);
         if let Some(former) = former.filter(|former| self.members.policy_names.contains(&former.name)) {
             return Err(CommandError::FormerNameInPolicy(former.name.clone()));
         }
@@ -95,15 +95,15 @@ impl Membership {
         let Some(claims) = self.members.chain(&node).map(|chain| chain.claims().clone()) else {
             return;
         };
-        let unix_s = context.unix_s;
+        let network_s = context.network_s;
         if claims.name != name
             && !claims.roles.is_public()
             && self.may_choose(&claims, &name)
-            && pause_left_s(&claims, unix_s) == 0
+            && pause_left_s(&claims, network_s) == 0
             && self.must_be_free_for(&claims, &name, context).is_ok()
         {
             // If this fails, another admin may be able to do it.
-            let _refused = self.reissue_unasked(renamed(claims, name, unix_s), context);
+            let _refused = self.reissue_unasked(renamed(claims, name, network_s), context);
         }
     }
 

@@ -117,7 +117,7 @@ impl Membership {
     pub(super) fn find_stand_ins(&mut self, context: &Context<'_>, now: Instant) {
         let own = context.identity.node();
         let is_ours = |invite: &&KnownInvite| {
-            invite.is_open(context.unix_s)
+            invite.is_open(context.network_s)
                 && invite.maker() != own
                 && (self.is_admin() || self.may_admit_provisionally(invite.terms()))
                 && self.first_responder(invite, Routing::Ranked, context, now) == own

@@ -49,7 +49,7 @@ impl Membership {
     /// The date for credentials that we sign. An earlier date gives precedence for names and addresses, so a slow clock
     /// must not put it before our own.
     pub(super) fn signing_time_s(&self, context: &Context<'_>) -> u64 {
-        context.unix_s.max(self.members.own().claims().not_before_s)
+        context.network_s.max(self.members.own().claims().not_before_s)
     }
 
     /// Signs claims: for admins with the root key, for members with our own key.
@@ -95,7 +95,7 @@ impl Membership {
             return Err(CommandError::Public(claims.name));
         }
         let unix_s = self.signing_time_s(context);
-        claims.former_name.take_if(|former| context.unix_s >= former.until_s);
+        claims.former_name.take_if(|former| context.network_s >= former.until_s);
         if claims.roles.admin {
             claims.serial = claims.serial.max(self.members.demotion_serial(&claims.node).unwrap_or(0));
         }

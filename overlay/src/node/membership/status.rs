@@ -32,8 +32,8 @@ impl Membership {
     }
 
     /// Why a node with this credential gets no session. We may know a newer credential of the node than it does.
-    /// `unix_s` is the network time, and `system_s` this machine's own clock.
-    pub(crate) fn refusal(&self, shown: &Chain, unix_s: u64, system_s: u64) -> Option<HandshakeRefusal> {
+    /// `network_s` is the network time, and `system_s` this machine's own clock.
+    pub(crate) fn refusal(&self, shown: &Chain, network_s: u64, system_s: u64) -> Option<HandshakeRefusal> {
         if is_issued_ahead(shown, system_s) {
             return Some(HandshakeRefusal::NotYetValid);
         }
@@ -49,7 +49,7 @@ impl Membership {
             Some(Objection::Unrecorded) => return Some(HandshakeRefusal::NotYetValid),
             Some(_) => return Some(HandshakeRefusal::Revoked),
         }
-        has_lease_ended(chain.claims(), unix_s).then_some(HandshakeRefusal::Expired)
+        has_lease_ended(chain.claims(), network_s).then_some(HandshakeRefusal::Expired)
     }
 
     /// Stores a verified credential from a handshake or a record. Returns true if it takes precedence over the known one.
@@ -63,9 +63,9 @@ impl Membership {
     }
 
     /// Ends the leases of public members that are due. Returns the members that are no longer listed.
-    pub(crate) fn end_leases(&mut self, unix_s: u64) -> Vec<NodeId> {
-        self.admissions.places.expire(unix_s);
-        self.members.end_listings(unix_s)
+    pub(crate) fn end_leases(&mut self, network_s: u64) -> Vec<NodeId> {
+        self.admissions.places.expire(network_s);
+        self.members.end_listings(network_s)
     }
 
     /// Forgets the credentials of unlisted members that are not peers.

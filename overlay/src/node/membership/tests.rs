@@ -94,7 +94,7 @@ impl Bench {
             topology: &self.topology,
             candidates: &[candidate],
             limiter: &self.limiter,
-            unix_s: UNIX_S,
+            network_s: UNIX_S,
             system_s: UNIX_S,
             random: &mut self.random,
         };

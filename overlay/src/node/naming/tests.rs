@@ -208,7 +208,7 @@ impl Bench {
         let was_asked = self.was_asked;
         let has_agreement = self.has_agreement;
         let facts = NamingInputs {
-            unix_s: UNIX_S,
+            network_s: UNIX_S,
             known: self.known,
             was_asked: &|_| was_asked,
             has_agreement: &|| has_agreement,

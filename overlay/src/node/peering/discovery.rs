@@ -345,7 +345,7 @@ fn own_address_record(
         node: context.own,
         noise_key: context.identity.noise_key(),
         candidates: distinct(local.chain(others), ADDRESS_RECORD_CANDIDATES_MAX),
-        unix_s: context.unix_s,
+        unix_s: context.network_s,
         stream: reachability.stream_port,
     };
     AddressRecord::sign(&body, &context.members.id(), &context.identity.signing)

@@ -137,7 +137,7 @@ impl PresenceQueries<'_> {
         let node = claims.node;
         let signer = self.node.members().chain(&node).and_then(wire::Chain::admin);
         let mut claims = Box::new(claims.clone());
-        claims.former_name.take_if(|former| self.node.unix_s(now) >= former.until_s);
+        claims.former_name.take_if(|former| self.node.network_s(now) >= former.until_s);
         MachineDetails::Node {
             claims,
             signer: signer.map(|admin| self.node.name_of(&admin.node)),

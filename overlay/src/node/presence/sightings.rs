@@ -59,13 +59,13 @@ impl PresenceCommands<'_> {
     /// Notes which guests are connected. `handshake_age` returns the age of the session with the guest at a position.
     /// Call it every few seconds.
     pub fn handle_guest_sessions(&mut self, handshake_age: impl Fn(u32) -> Option<Duration>, now: Instant) {
-        let unix_s = self.node.unix_s(now);
+        let network_s = self.node.network_s(now);
         let mut guests = vec![];
         for (position, guest) in self.node.naming().hosted_guests() {
             let key = guest.key;
             // A transient guest runs on this machine.
             if guest.is_transient || handshake_age(position).is_some_and(|age| age < GUEST_ONLINE_TIME) {
-                self.note_seen(guest.v6, unix_s, now);
+                self.note_seen(guest.v6, network_s, now);
                 guests.push(Sighting::GuestOnline { key });
             } else if let Some(&seen_s) = self.node.sightings.last_seen.get(&guest.v6) {
                 guests.push(Sighting::GuestGone { key, seen_s });
@@ -82,7 +82,7 @@ impl PresenceCommands<'_> {
         self.node.sightings.losses.remove(node);
         let claims = self.node.members().credentials(node).filter(|_| self.node.members().is_listed(node));
         if let Some(address) = claims.map(wire::Claims::ipv6) {
-            self.note_seen(address, self.node.unix_s(now), now);
+            self.note_seen(address, self.node.network_s(now), now);
         }
     }
 

@@ -85,6 +85,6 @@ impl Node {
     /// The network time, in days since 1970.
     pub(in crate::node) fn today(&self, now: Instant) -> u32 {
         // No certificate begins after day 65535, so later days need not be told apart.
-        u16::try_from(self.unix_s(now) / DAY_S).unwrap_or(u16::MAX).into()
+        u16::try_from(self.network_s(now) / DAY_S).unwrap_or(u16::MAX).into()
     }
 }

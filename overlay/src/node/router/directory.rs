@@ -31,7 +31,7 @@ impl Node {
             is_revoked: self.membership.is_revoked(),
             epoch: self.membership.latest_epoch(),
             own_services: &|| self.naming.own_names(),
-            unix_s: self.clock.unix_s(now),
+            network_s: self.clock.network_s(now),
             system_s: self.clock.system_s(now),
         };
         let result = input(&mut self.directory, &context, &mut self.random);

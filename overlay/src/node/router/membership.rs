@@ -28,7 +28,7 @@ impl Node {
             topology: self.peering.link_states.topology(),
             candidates: &self.peering.reachability().advertised,
             limiter: &self.peering.responder.limiter,
-            unix_s: self.clock.unix_s(now),
+            network_s: self.clock.network_s(now),
             system_s: self.clock.system_s(now),
             random: &mut self.random,
         };

@@ -53,7 +53,7 @@ impl Node {
         let mut is_due = self.naming.deadline().is_some_and(|(at, _)| now >= at);
         while is_due {
             let facts = NamingInputs {
-                unix_s: self.unix_s(now),
+                network_s: self.network_s(now),
                 known: self.directory.known_shard(),
                 was_asked: &|name| self.directory.was_asked(name, now),
                 has_agreement: &|| self.directory.has_agreement(),

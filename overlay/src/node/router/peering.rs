@@ -26,7 +26,7 @@ impl Node {
             members: self.membership.members(),
             directory: &self.directory,
             naming: &self.naming,
-            unix_s: self.clock.unix_s(now),
+            network_s: self.clock.network_s(now),
             system_s: self.clock.system_s(now),
             random: &mut self.random,
             transport: &mut self.transport,

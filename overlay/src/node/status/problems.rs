@@ -61,7 +61,7 @@ impl StatusQueries<'_> {
     fn expiry(self, peers: &[PeerView], now: Instant) -> Option<String> {
         let own = self.node.members().own();
         let expires_s = own.admin().into_iter().chain([own.claims()]).map(|claims| claims.expires_s).min()?;
-        let left_s = expires_s.checked_sub(self.node.unix_s(now))?;
+        let left_s = expires_s.checked_sub(self.node.network_s(now))?;
         let is_old =
             |peer: &&PeerView| peer.revisions.is_some_and(|theirs| theirs.highest() < Revision::FIFTH);
         let old: Vec<Name> = peers.iter().filter(is_old).map(|peer| peer.name.clone()).collect();

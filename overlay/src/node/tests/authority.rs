@@ -315,7 +315,7 @@ fn an_admin_that_outvotes_the_clock_cannot_exhaust_policy_numbers() {
         lab.set_clock(at, ahead_s.cast_signed());
     }
     lab.run(3 * SECOND);
-    assert!(lab.machines[FOUNDER].node.unix_s(lab.now) > UNIX_S + ahead_s, "the founder is outvoted");
+    assert!(lab.machines[FOUNDER].node.network_s(lab.now) > UNIX_S + ahead_s, "the founder is outvoted");
     let number = UNIX_S + ahead_s + CLOCK_ERROR_S_MAX;
     let by = Box::new(own_chain(&lab, ADMIN));
     let chunk = wire::policy::PolicyChunk { number, is_first: true, bytes: vec![].into(), next: None };

@@ -51,7 +51,7 @@ fn advance_to(lab: &mut Lab, day: u64) {
 fn days_left(lab: &Lab, at: usize, label: &str) -> Result<u64, CertificateError> {
     let node = &lab.machines[at].node;
     let certificate = node.certificates().certificate(&name(label), lab.now)?;
-    Ok(certificate.expires_s / DAY_S - node.unix_s(lab.now) / DAY_S)
+    Ok(certificate.expires_s / DAY_S - node.network_s(lab.now) / DAY_S)
 }
 
 fn problems(lab: &Lab, at: usize) -> String {

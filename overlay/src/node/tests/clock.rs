@@ -229,7 +229,7 @@ fn members_cannot_revive_an_invite_by_outvoting_the_clock_of_its_admin() {
     let invite = lab.invite(0, &any_member());
     lab.set_clock(0, 2 * HOUR_S);
     lab.run(3 * SECOND);
-    assert!(lab.machines[0].node.unix_s(lab.now) < invite.expires_s, "the admin is outvoted");
+    assert!(lab.machines[0].node.network_s(lab.now) < invite.expires_s, "the admin is outvoted");
     let late = lab.apply(&invite, "late");
     lab.run(SECOND);
     assert_eq!(lab.refusal_of(late), JoinError::Refused(EnrolmentRefusal::Expired));
@@ -240,7 +240,7 @@ fn one_member_cannot_change_the_time_of_an_admin() {
     let mut lab = Lab::with(&["b"]);
     lab.set_clock(1, YEAR_S);
     lab.run(10 * SECOND);
-    assert!(lab.machines[0].node.unix_s(lab.now) < UNIX_S + 60);
+    assert!(lab.machines[0].node.network_s(lab.now) < UNIX_S + 60);
 }
 
 #[test]

@@ -306,7 +306,7 @@ fn an_overstated_lease_age_does_not_end_another_nodes_service() {
     let name: wire::Name = "web".parse().unwrap();
     let key = key_of_claim(owner, &name);
     let content = Content::Claim { node: owner, name, sharing: Sharing::Owner };
-    let signed_s = lab.machines[0].node.unix_s(lab.now);
+    let signed_s = lab.machines[0].node.network_s(lab.now);
     let lease = Lease { sequence: 1 << 40, not_before_s: signed_s, ttl_s: 60, labels: BTreeMap::new() };
     let bytes = content.sign_lease(lease, &signing).unwrap().bytes().to_vec();
     let lie = Message::Record { bytes: bytes.into(), age_s: Some(59) };

@@ -240,22 +240,29 @@ impl Dht {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let unix_s = context.unix_s;
-        let day = rendezvous::day(unix_s);
+        let network_s = context.network_s;
+        let day = rendezvous::day(network_s);
         let secrets = context.secrets();
         if self.publish_due(context, now).is_some_and(|at| now >= at) {
             let candidates = reachability.own_side(context, now).candidates;
             let stream = reachability.stream_port;
             self.candidates.clone_from(&candidates);
             self.stream = stream;
-            let seed = put_address_record(secrets.current(), day, unix_s, reachability, context, now);
+            let seed = put_address_record(secrets.current(), day, network_s, reachability, context, now);
             self.published = Some(Published { seed, candidates, stream, day, at: now, is_stored: true });
         }
         if self.earlier_due(reachability, context, now).is_some_and(|at| now >= at) {
             let count = secrets.earlier().len();
             self.earlier_at = Some(now + DHT_EARLIER_PUT_PAUSE.max(DHT_REPUBLISH_INTERVAL / count as u32));
             self.earlier_place = self.earlier_place % count + 1;
-            put_address_record(secrets.in_turn(self.earlier_place), day, unix_s, reachability, context, now);
+            put_address_record(
+                secrets.in_turn(self.earlier_place),
+                day,
+                network_s,
+                reachability,
+                context,
+                now,
+            );
         }
         self.look_up_missing(reachability, context, now);
         if let Some(pace) = self.rendezvous.as_mut().filter(|pace| pace.is_due(now)) {
@@ -291,7 +298,7 @@ impl Dht {
         let Some(last) = &self.published else { return Some(now) };
         let is_new = last.candidates != self.candidates
             || last.stream != self.stream
-            || last.day != rendezvous::day(context.unix_s)
+            || last.day != rendezvous::day(context.network_s)
             || !last.is_stored;
         Some(last.at + if is_new { DHT_PUT_PAUSE } else { DHT_REPUBLISH_INTERVAL })
     }
@@ -312,7 +319,7 @@ impl Dht {
     }
 
     fn look_up_missing(&mut self, reachability: &Reachability, context: &mut Context<'_>, now: Instant) {
-        let days = rendezvous::days(context.unix_s);
+        let days = rendezvous::days(context.network_s);
         while let Some(node) = self.next_lookup().filter(|(at, _)| now >= *at).map(|(_, node)| node) {
             let Some(pace) = self.missing.get_mut(&node) else { return };
             // The node may also have missed new secrets.
@@ -345,7 +352,7 @@ impl Dht {
     /// Announces us under the rendezvous key and looks up other nodes there.
     fn meet(&mut self, reachability: &Reachability, context: &mut Context<'_>, now: Instant) {
         let port = self.public_port(reachability, now);
-        for day in rendezvous::days(context.unix_s) {
+        for day in rendezvous::days(context.network_s) {
             let info_hash = rendezvous::rendezvous(context.secrets().current(), day);
             if let Some(port) = port {
                 context.transport.emit(Output::Dht(DhtRequest::Announce { info_hash, port }));

@@ -62,7 +62,7 @@ impl DiscoveredPeers {
         // A record from a fast clock must not block later ones.
         let is_binding = |last: &LastReceived| {
             now < last.at + ADDRESS_RECORD_ORDER_TIME
-                && last.unix_s <= context.unix_s.saturating_add(CLOCK_SKEW_S)
+                && last.unix_s <= context.network_s.saturating_add(CLOCK_SKEW_S)
         };
         let is_old = last_received.filter(is_binding).is_some_and(|last| body.unix_s < last.unix_s);
         if is_old || noise_key.is_some_and(|key| key != body.noise_key) {

@@ -41,12 +41,12 @@ impl EntryNode {
         now: Instant,
     ) {
         let network = context.members.id();
-        let today = day(context.unix_s);
+        let today = day(context.network_s);
         let membership = context.membership;
         let mut requests = vec![];
         let lookups = |hash: fn(&wire::NetworkId, u64) -> [u8; 20]| {
             let lookup = move |day| DhtRequest::Lookup { info_hash: hash(&network, day) };
-            days(context.unix_s).into_iter().map(lookup)
+            days(context.network_s).into_iter().map(lookup)
         };
         if let Some(port) = port.filter(|_| membership.is_entry_node())
             && self.announced.is_none_or(|(last, at)| last != port || now >= at)

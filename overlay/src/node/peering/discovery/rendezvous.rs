@@ -102,7 +102,7 @@ impl RendezvousPoints {
         let body = address_record.body();
         let is_new = rendezvous.record.as_ref().is_none_or(|record| record.unix_s < body.unix_s);
         // Records stay in the DHT for hours. Ignore old ones.
-        if !is_new || body.unix_s.abs_diff(context.unix_s) > CLOCK_SKEW_S {
+        if !is_new || body.unix_s.abs_diff(context.network_s) > CLOCK_SKEW_S {
             return true;
         }
         let members = context.members;
@@ -217,7 +217,7 @@ impl Rendezvous {
         let Some(record) = self.record.as_mut().filter(is_due) else { return };
         let address_record = own_address_record(false, reachability, context, now);
         let nonce = context.random.bytes();
-        self.sequence = context.unix_s.max(self.sequence + 1);
+        self.sequence = context.network_s.max(self.sequence + 1);
         record.published = Some((own.to_vec(), now));
         let key = self.to_joiner.seal_key().answer_to(&record.nonce);
         let seed = *self.to_joiner.seed();

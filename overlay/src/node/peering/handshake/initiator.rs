@@ -239,7 +239,7 @@ impl Initiator {
         }
         // Note this first: if its lease seems to have ended, our own clock may be the reason.
         peer.clock = Some(ClockReading { unix_s, at: now });
-        match context.membership.refusal(&chain, context.unix_s, context.system_s) {
+        match context.membership.refusal(&chain, context.network_s, context.system_s) {
             None => {}
             Some(HandshakeRefusal::Revoked) => return Err(DropReason::Revoked),
             Some(_) => return Err(DropReason::Credential),

@@ -174,7 +174,7 @@ impl Responder {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<Revision, HandshakeRefusal> {
-        if let Some(refusal) = context.membership.refusal(shown, context.unix_s, context.system_s) {
+        if let Some(refusal) = context.membership.refusal(shown, context.network_s, context.system_s) {
             return Err(refusal);
         }
         let node = shown.claims().node;

@@ -155,7 +155,7 @@ impl World {
             membership: &machine.membership,
             directory: &machine.directory,
             naming: &machine.naming,
-            unix_s: UNIX_S,
+            network_s: UNIX_S,
             system_s: UNIX_S,
             random: &mut machine.random,
             transport: &mut machine.transport,
