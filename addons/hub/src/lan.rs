@@ -25,7 +25,6 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
-use self::authority::Authority;
 use crate::access::Subject;
 use crate::clients::{self, Clients, Refusal};
 use crate::devices::{Device, Devices};
@@ -108,8 +107,8 @@ impl Lan {
         }
     }
 
-    /// Opens and closes listeners as the devices need them, and returns those that are open.
-    pub(crate) fn update_listeners(self: &Rc<Self>) -> Vec<Listener> {
+    /// Opens and closes listeners as the devices need them.
+    pub(crate) fn update_listeners(self: &Rc<Self>) {
         let wanted = self.wanted_listeners();
         let mut listeners = self.listeners.borrow_mut();
         listeners.retain(|listener, _| wanted.contains(listener));
@@ -128,12 +127,16 @@ impl Lan {
                 ),
             }
         }
-        listeners.keys().copied().collect()
+    }
+
+    /// The listeners that are open.
+    pub(crate) fn listeners(&self) -> Vec<Listener> {
+        self.listeners.borrow().keys().copied().collect()
     }
 
     /// The certificate that devices with TLS must trust, in PEM.
     pub(crate) fn certificate(&self) -> Result<String> {
-        Ok(Authority::open(&self.authority)?.pem())
+        Ok(authority::open(&self.authority)?.pem())
     }
 
     fn wanted_listeners(&self) -> Vec<Listener> {
@@ -159,7 +162,7 @@ impl Lan {
     }
 
     fn listen(self: &Rc<Self>, listener: Listener) -> Result<JoinSet<()>> {
-        let acceptor = || Authority::open(&self.authority)?.acceptor(listener.address.ip());
+        let acceptor = || authority::acceptor(&authority::open(&self.authority)?, listener.address.ip());
         let tls = listener.has_tls.then(acceptor).transpose()?;
         let socket = sdk::bind(listener.address)?;
         tracing::info!("listening for devices on {}", listener.address);

@@ -61,7 +61,7 @@ impl Node {
     /// The invites of all admins, in the order of their expiry, until [`wire::invite::MEMORY_S`] after that.
     #[must_use]
     pub fn invites(&self, now: Instant) -> Vec<InviteView> {
-        self.membership.invite_views(self.unix_s(now))
+        self.membership.invite_views(self.network_s(now))
     }
 
     /// Cancels the invite whose id begins with `prefix`, and returns it as it was before. Machines that an admin has
@@ -119,7 +119,7 @@ impl Node {
     pub(super) fn provisional_problem(&self, now: Instant) -> Option<Problem> {
         let own = self.members().own();
         let expires_s = own.terms()?.expires_s;
-        let left_s = own.claims().expires_s.saturating_sub(self.unix_s(now));
+        let left_s = own.claims().expires_s.saturating_sub(self.network_s(now));
         match self.members().objection(own) {
             _ if left_s == 0 => Some(Problem::ProvisionalExpired),
             Some(Objection::Use(InvalidUse::Surplus)) => Some(Problem::ProvisionalInviteUsedUp),
@@ -127,7 +127,7 @@ impl Node {
             Some(Objection::SwitchedOff) => Some(Problem::ProvisionalSwitchedOff),
             Some(Objection::Displaced) => Some(Problem::ProvisionalDisplaced),
             None | Some(Objection::Unrecorded | Objection::Left) => {
-                (self.unix_s(now) > expires_s + left_s).then_some(Problem::ProvisionalEndsSoon { left_s })
+                (self.network_s(now) > expires_s + left_s).then_some(Problem::ProvisionalEndsSoon { left_s })
             }
         }
     }

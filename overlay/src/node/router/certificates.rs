@@ -59,7 +59,7 @@ impl Node {
             is_revoked: self.membership.is_revoked(),
             naming: &self.naming,
             peers: &self.transport.peers,
-            known: self.directory.known_part(),
+            known: self.directory.known_shard(),
             was_asked: &|name| self.directory.was_asked(name, now),
             today: self.today(now),
         })
@@ -71,7 +71,7 @@ impl Node {
             CertificatesOutput::NeedSession(node) => self.transport.peers.need_session(&node, now),
             CertificatesOutput::Signed(node, name) => self.log_certificate(node, &name, now),
             CertificatesOutput::LookUp(name) => {
-                if !self.directory.known_part().covers(ShardKey::of_name(name.as_str())) {
+                if !self.directory.known_shard().covers(ShardKey::of_name(name.as_str())) {
                     self.directory_mut().find(&name, now);
                 }
             }
@@ -85,6 +85,6 @@ impl Node {
     /// The network time, in days since 1970.
     pub(in crate::node) fn today(&self, now: Instant) -> u32 {
         // No certificate begins after day 65535, so later days need not be told apart.
-        u16::try_from(self.unix_s(now) / DAY_S).unwrap_or(u16::MAX).into()
+        u16::try_from(self.network_s(now) / DAY_S).unwrap_or(u16::MAX).into()
     }
 }
