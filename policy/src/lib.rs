@@ -21,10 +21,10 @@ mod inventory;
 pub mod limits;
 mod merge;
 mod ports;
+mod replicas;
 mod resource;
 mod selector;
 mod table;
-mod workload;
 
 pub use check::{AccessChange, Findings, compare};
 pub use document::{Document, DocumentError};
@@ -33,10 +33,10 @@ pub use filter::{Filter, FlowTable, InboundFilter};
 pub use history::History;
 pub use inventory::{Inventory, Machine, Party, ServicePort};
 pub use ports::{Ports, Traffic};
+pub use replicas::{is_etcd_member, is_replica};
 pub use resource::{Grant, Resource};
 pub use selector::split_user;
 pub use table::{RegoResult, RegoResults, Table};
-pub use workload::{is_etcd_member, is_replica};
 
 #[cfg(test)]
 mod tests;

@@ -49,11 +49,11 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ipnet::IpNet;
 use platform::{clock, resolver};
 
-use super::cluster::ClusterNames;
 use super::counters::Counters;
 use super::limits::UPSTREAM_TIMEOUT;
 use super::message::{HEADER_LENGTH, Request};
 use super::rules::{self, Rules};
+use super::view::ClusterNames;
 use crate::net::Network;
 use exchange::exchange;
 use upstreams::SettingsCache;

@@ -38,7 +38,6 @@
 //! 12-byte header claims, and spawns a task and logs a line at INFO for each query. Two short loops replace it.
 
 mod authority;
-mod cluster;
 mod counters;
 mod domain;
 mod forward;
@@ -53,6 +52,7 @@ mod rules;
 mod server;
 #[cfg(test)]
 mod tests;
+mod view;
 pub(crate) mod world;
 
 use std::collections::BTreeSet;
@@ -78,13 +78,13 @@ use platform::host::PortRedirect;
 use server::{Job, Listening, Server, Sockets};
 
 pub use authority::is_answerable;
-pub use cluster::{ClusterData, ClusterNames};
 pub use counters::Counters;
 pub use domain::{Domain, DomainError, loopback_address};
 pub use forward::Forwarding;
 pub(crate) use limits::LOOKUPS_MAX;
 pub(crate) use resolver::{Resolver, ShortNames};
 pub(crate) use rules::{Rules, Servers};
+pub use view::{ClusterData, ClusterNames};
 
 /// A query for a service that the zone does not know.
 #[derive(Debug)]

@@ -28,13 +28,13 @@ mod ping;
 mod progress;
 mod reachability;
 mod report;
+mod reservations;
 mod rotation;
 mod services;
 mod snapshots;
 pub mod speedtest;
 mod start;
 pub(crate) mod state;
-mod workloads;
 mod zone_watch;
 
 pub use crate::guests::GuestState;
@@ -101,7 +101,7 @@ pub struct Driver {
     /// The network's names, records and grants, for readers in other tasks.
     pub snapshots: Snapshots,
     rotation: KeyRotation,
-    heartbeat: workloads::Heartbeat,
+    heartbeat: reservations::Heartbeat,
     files: StateFiles,
     shared: Arc<Shared>,
     underlay: Arc<dyn Underlay>,
@@ -151,7 +151,7 @@ impl Driver {
             services: Services::new(device.name(), network.clone(), snapshots.zone()),
             lookups: Lookups::default(),
             pings: Pings::default(),
-            heartbeat: workloads::Heartbeat::default(),
+            heartbeat: reservations::Heartbeat::default(),
             rotation: KeyRotation::new(&settings, underlay.clone()),
             discovery: Discovery::start(&settings, underlay.clone(), &directory),
             nat64: Nat64Discovery::start(underlay.clone(), device.name()),
@@ -570,8 +570,8 @@ impl Driver {
 
     fn set_app_records(&mut self, records: Arc<overlay::AppRecords>) {
         let own = self.node.claims().node;
-        self.node.naming_mut().handle_workloads(workloads::heads(&records));
-        self.node.naming_mut().handle_silent_hosts(workloads::silent_hosts(&records, own));
+        self.node.naming_mut().handle_workloads(reservations::heads(&records));
+        self.node.naming_mut().handle_silent_hosts(reservations::silent_hosts(&records, own));
         self.heartbeat.handle_records(&records, own);
         self.snapshots.publish_app_records(records);
     }

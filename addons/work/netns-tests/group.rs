@@ -29,9 +29,9 @@ AddOn {
         "addons/hub/",
         "addons/nsm/",
         "daemon/src/vwires/",
-        "policy/src/workload",
-        "src/dns/cluster",
-        "src/driver/workloads",
+        "policy/src/replicas",
+        "src/dns/view",
+        "src/driver/reservations",
     ],
     benchmark: Benchmark { name: "work", crates: &["hopmesh-work", "hopmesh-work-runner", "xtask"] },
 }

@@ -1,7 +1,7 @@
 //! The records in the namespace `work`. All values are JSON.
 //!
 //! A deleted name counts against the node's quota for two hours, so heads and slots have numbered names that are reused.
-//! The daemon reads the heads too, to reserve their names (`src/driver/workloads.rs`).
+//! The daemon reads the heads too, to reserve their names (`src/driver/reservations.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,7 +1,7 @@
 //! The server on loopback, with upstreams played by the test.
 
-mod cluster;
 mod entries;
+mod view;
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
