@@ -49,11 +49,11 @@ pub(crate) use start::open_in_userspace;
 pub use start::{Member, Mode, Opened, can_create_tun};
 
 pub use crate::dial::Dialer;
-pub use crate::dns::{ClusterData, ClusterNames, Counters as DnsCounters, is_answerable};
+pub use crate::dns::{Counters as DnsCounters, DnsView, ViewData, is_answerable};
 pub use crate::driver::{
     Closed, Driver, Event, FirewallView, GuestState, Launch, Lookups, Pings, Pong, Progress, Reachability,
-    Report, Rotated, Services, Shutdown, Snapshots, StartParams, Withdrawn, ZONES_MAX, ZoneWatch, speedtest,
-    vwire_devices,
+    Report, Rotated, Services, Shutdown, Snapshots, StartParams, Withdrawn, ZONES_MAX, ZoneWatch,
+    is_read_by_node, speedtest, vwire_devices,
 };
 pub use crate::error::{CallError, CallErrorKind, Pending};
 pub use crate::host::{DnsEntryView, HostManager, NameServiceView, Offers, RequestError};

@@ -62,8 +62,8 @@ pub use directory::AppRecordError;
 pub use directory::{DirectoryCommands, DirectoryQueries};
 pub use invites::{InviteState, InviteView};
 pub use naming::GuestRevocation;
+pub use naming::NameReservation;
 pub use naming::WhoIs;
-pub use naming::WorkloadHead;
 pub use naming::{
     Consent, ExitParams, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes, NameStatus,
     PublishError, RouteRefusal, RouteState, RouteView, RouterView,

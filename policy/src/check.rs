@@ -103,8 +103,8 @@ impl Table {
         };
         let sources = samples(self.matching(from), &self.as_source);
         self.resolve(to).into_iter().find_map(|(ports, mut destinations)| {
-            // Otherwise a new etcd would break every expectation that a machine reaches everyone.
-            destinations.retain(|party| !expects_allowed || !self.is_etcd[*party]);
+            // Otherwise a new private replica would break every expectation that a machine reaches everyone.
+            destinations.retain(|party| !expects_allowed || !self.is_private[*party]);
             let destinations = samples(&destinations, &self.as_destination);
             let pairs = sources.iter().flat_map(|from| destinations.iter().map(move |to| (*from, *to)));
             pairs.filter(|(from, to)| from != to).find_map(|(from, to)| {

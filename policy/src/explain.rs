@@ -95,14 +95,14 @@ impl Table {
         let (why, document, line) = match origins.next() {
             _ if from == to => ("this traffic does not enter the mesh".to_owned(), None, None),
             Some(origin) => self.describe(origin, from),
-            None if self.is_etcd[to] => {
-                ("the etcd of a workload accepts only its replicas and hosts".to_owned(), None, None)
+            None if self.is_private[to] => {
+                ("a private replica accepts only the replicas and hosts of its set".to_owned(), None, None)
             }
             None => self.denial(),
         };
         let mut details: Vec<String> =
             origins.map(|origin| format!("also: {}", self.describe(origin, from).0)).collect();
-        if !is_allowed && !self.is_etcd[to] {
+        if !is_allowed && !self.is_private[to] {
             details.extend(self.closest_rule(question));
             details.extend(self.rego_errors.get(&(from, to)).cloned());
         }
@@ -130,8 +130,8 @@ impl Table {
                     rule.and_then(|rule| self.source_in(rule, from)).expect("the row comes from this rule");
                 (format!("{RULES} line {line} allows {source} → {to}"), Some(RULES.to_owned()), Some(*line))
             }
-            Origin::Workload => (
-                "a workload may always use its etcd, and a host may reach its own replicas".to_owned(),
+            Origin::Replicas => (
+                "replicas may always reach the private ones of their set, and a host may reach its own replicas".to_owned(),
                 None,
                 None,
             ),

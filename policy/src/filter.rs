@@ -156,9 +156,10 @@ impl Filter {
         parties.is_some_and(|(from, to)| self.table.allows(from, to, traffic))
     }
 
-    /// With the default `allow`, a filter exists only to protect an etcd.
+    /// With the default `allow`, a filter exists only to protect private replicas.
     fn is_open(&self, destination: IpAddr) -> bool {
-        self.table.document.allows_all && self.party_at(destination).is_some_and(|to| !self.table.is_etcd[to])
+        self.table.document.allows_all
+            && self.party_at(destination).is_some_and(|to| !self.table.is_private[to])
     }
 
     fn is_machine(&self, address: IpAddr) -> bool {

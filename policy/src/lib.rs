@@ -33,7 +33,7 @@ pub use filter::{Filter, FlowTable, InboundFilter};
 pub use history::History;
 pub use inventory::{Inventory, Machine, Party, ServicePort};
 pub use ports::{Ports, Traffic};
-pub use replicas::{is_etcd_member, is_replica};
+pub use replicas::{is_private_replica, is_replica, private_set};
 pub use resource::{Grant, Resource};
 pub use selector::split_user;
 pub use table::{RegoResult, RegoResults, Table};

@@ -14,7 +14,7 @@ pub(crate) enum Selector {
     Everyone,
     Node(Option<Name>),
     Tag(Name),
-    /// The replicas of a workload.
+    /// The replicas of a set.
     Work(Name),
     /// Any member can add a guest under any free name, so a guest's name counts only together with its host.
     Guest {
@@ -127,7 +127,7 @@ impl FromStr for Selector {
             None if text == "everyone" || text == "*" => Ok(Self::Everyone),
             Some(("node", node)) => pattern(node).map(Self::Node),
             Some(("tag", tag)) => name(tag).map(Self::Tag),
-            Some(("work", workload)) => name(workload).map(Self::Work),
+            Some(("work", set)) => name(set).map(Self::Work),
             Some(("guest", "*")) => Ok(Self::Guest { name: None, host: None }),
             Some(("guest", guest)) => {
                 let no_host = || format!("{text:?} does not name the guest's host: write {text}@NODE");
@@ -162,7 +162,7 @@ impl fmt::Display for Selector {
         match self {
             Self::Everyone => f.write_str("everyone"),
             Self::Node(name) => write!(f, "node:{}", pattern(name)),
-            Self::Work(workload) => write!(f, "work:{workload}"),
+            Self::Work(set) => write!(f, "work:{set}"),
             Self::Tag(tag) => write!(f, "tag:{tag}"),
             Self::Guest { host: None, .. } => f.write_str("guest:*"),
             Self::Guest { name, host: Some(host) } => write!(f, "guest:{}@{host}", pattern(name)),

@@ -54,8 +54,8 @@ pub(crate) enum Origin {
     },
     /// Guests resolve names at their host.
     GuestDns,
-    /// A workload cannot run without this traffic.
-    Workload,
+    /// Replicas cannot run without this traffic.
+    Replicas,
     /// Programs connect to each other, because this document grants their resources.
     Links {
         links: &'static Links,
@@ -98,8 +98,8 @@ pub struct Table {
     pub(crate) as_destination: Vec<RowSet>,
     /// Whether a party may use a service whose instances are unknown here.
     pub(crate) has_unknown_service: Vec<bool>,
-    /// Whether a party is a member of a workload's etcd. Neither the default nor a rule opens it.
-    pub(crate) is_etcd: Vec<bool>,
+    /// Whether a party is a private replica. Neither the default nor a rule opens it.
+    pub(crate) is_private: Vec<bool>,
     pub(crate) rego_errors: BTreeMap<(usize, usize), String>,
     pub(crate) rego_grants: BTreeMap<usize, RegoResult>,
 }
@@ -123,7 +123,7 @@ impl Table {
             as_source: vec![RowSet::default(); parties.len()],
             as_destination: vec![RowSet::default(); parties.len()],
             has_unknown_service: vec![false; parties.len()],
-            is_etcd: vec![false; parties.len()],
+            is_private: vec![false; parties.len()],
             rego_errors: BTreeMap::new(),
             rego_grants: BTreeMap::new(),
             document: document.clone(),
@@ -131,11 +131,11 @@ impl Table {
             parties,
             matches,
         };
-        let pods = table.match_workloads();
+        let sets = table.match_replicas();
         if document.allows_all {
             let all: Vec<usize> = (0..table.parties.len()).collect();
             table.add_row(&all, &all, &Ports::all(), Origin::Default);
-            table.add_workload_rows(&pods);
+            table.add_replica_rows(&sets);
             return table;
         }
         for rule in document.rules() {
@@ -144,7 +144,7 @@ impl Table {
             rule.to.iter().for_each(|to| table.add_rule(&sources, to, rule.line));
         }
         table.add_guest_dns();
-        table.add_workload_rows(&pods);
+        table.add_replica_rows(&sets);
         for links in LINKS {
             let uses =
                 |rule: &&Section| rule.resources().flat_map(|to| to.grants(None)).any(|it| it.uses(links));
@@ -227,7 +227,8 @@ impl Table {
             return;
         }
         sources.iter().for_each(|party| self.as_source[*party].insert(self.rows.len()));
-        for party in destinations.iter().filter(|party| origin == Origin::Workload || !self.is_etcd[**party])
+        for party in
+            destinations.iter().filter(|party| origin == Origin::Replicas || !self.is_private[**party])
         {
             self.as_destination[*party].insert(self.rows.len());
         }

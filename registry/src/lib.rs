@@ -48,5 +48,5 @@ pub use hyparview::{HyParView, HyParViewOutput};
 pub use plumtree::{Plumtree, PlumtreeOutput};
 pub use rate_limiter::RateLimiter;
 pub use registry::{Merge, RefusalReason, Registry, Sequence};
-pub use services::{Ownership, Reservations, Services, WorkloadName, ZoneInputs};
+pub use services::{Ownership, Reservations, ReservedName, Services, ZoneInputs};
 pub use zone::Zone;

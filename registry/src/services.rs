@@ -52,7 +52,7 @@ pub struct Ownership<'a> {
     pub sharing: &'a Sharing,
     /// Whether the name belongs to a guest of the owner, and not to a service.
     pub is_guest: bool,
-    /// The nodes that may host the workload with this name, if there is one.
+    /// The nodes that may publish under this name, if it is reserved.
     pub hosts: Option<&'a BTreeSet<NodeId>>,
 }
 
@@ -155,13 +155,13 @@ impl Services {
             let admins = admins.filter_map(|(admin, _)| credentials(admin));
             Some(NameClaim::new(credentials(node)?, name).attested_by(admins))
         };
-        let workload = self.workload(name, &credentials);
+        let reserved = self.reserved(name, &credentials);
         let counts =
             |claim: &NameClaim| claim.is_delegated || !self.excludes(name, &claim.node, &credentials);
         let mut holder =
             holder(claims().map(|(node, _)| node).chain(hosts).filter_map(name_claim).filter(counts));
         let is_open = holder.is_none_or(|holder| holder.basis() == OwnershipBasis::Claimed);
-        if is_open && workload.is_none() && self.reservations.in_rules.contains(name) {
+        if is_open && reserved.is_none() && self.reservations.in_rules.contains(name) {
             holder = self.attested(name, &credentials).or(holder);
         }
         let holder = holder?;
@@ -170,33 +170,33 @@ impl Services {
             holder,
             sharing: sharing.unwrap_or(&UNSHARED),
             is_guest: sharing.is_none() && self.has_guest(name, &holder.node),
-            hosts: workload.map(|workload| &workload.hosts),
+            hosts: reserved.map(|reserved| &reserved.hosts),
         })
     }
 
-    /// The workload that has this name. If the policy mentions the name, an owner that may not host the workload keeps
+    /// The reservation of this name. If the policy mentions the name, an owner that is none of its hosts keeps
     /// it.
-    pub fn workload<'b>(
+    pub fn reserved<'b>(
         &self,
         name: &Name,
         credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
-    ) -> Option<&WorkloadName> {
-        let workload = self.reservations.workload(name)?;
-        let Some(owner) = self.attested(name, credentials) else { return Some(workload) };
-        let is_kept = self.reservations.in_rules.contains(name) && !workload.hosts.contains(&owner.node);
-        (workload.is_deployed && !is_kept).then_some(workload)
+    ) -> Option<&ReservedName> {
+        let reserved = self.reservations.reserved(name)?;
+        let Some(owner) = self.attested(name, credentials) else { return Some(reserved) };
+        let is_kept = self.reservations.in_rules.contains(name) && !reserved.hosts.contains(&owner.node);
+        (reserved.is_deployed && !is_kept).then_some(reserved)
     }
 
-    /// Whether a name is reserved against this node: the node has no delegation for it, and it is the name of a workload
-    /// that the node may not host, or the target of an alias without an owner.
+    /// Whether a name is reserved against this node: the node has no delegation for it, and it is reserved for
+    /// other hosts, or the target of an alias without an owner.
     pub fn excludes<'b>(
         &self,
         name: &Name,
         node: &NodeId,
         credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
     ) -> bool {
-        let is_reserved = match self.workload(name, &credentials) {
-            Some(workload) => !workload.hosts.contains(node),
+        let is_reserved = match self.reserved(name, &credentials) {
+            Some(reserved) => !reserved.hosts.contains(node),
             None => {
                 self.reservations.alias_targets.contains(name)
                     && self.attested(name, &credentials).is_none()
@@ -302,7 +302,7 @@ impl Ownership<'_> {
     }
 }
 
-/// The names that not every member may claim. All nodes derive them from the policy and the records of workloads.
+/// The names that not every member may claim. All nodes derive them from the policy and the records of programs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reservations {
     /// The service names in the policy. Each stays with its attested owner, even while the owner has no claim.
@@ -311,36 +311,36 @@ pub struct Reservations {
     pub alias_targets: BTreeSet<Name>,
     /// Whether the policy is missing or unreadable, so that `in_rules` is incomplete.
     pub lacks_policy: bool,
-    /// The names of workloads, of their etcds, and of the Services that select them.
-    pub workloads: BTreeMap<Name, WorkloadName>,
+    /// The names that programs have reserved for some hosts, and those of DNS records.
+    pub for_hosts: BTreeMap<Name, ReservedName>,
 }
 
-/// A name under which only the hosts of a workload may publish.
+/// A name under which only some hosts may publish.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WorkloadName {
-    /// The node that has published the workload.
+pub struct ReservedName {
+    /// The node that has reserved it.
     pub publisher: NodeId,
     /// Whether that node may deploy it. A host's report alone does not take a name from an attested owner.
     pub is_deployed: bool,
     /// Whether the names `NAME-0`, `NAME-1` and so on are reserved too.
     pub has_replicas: bool,
-    /// The nodes that may host the workload.
+    /// The nodes that may host it.
     pub hosts: BTreeSet<NodeId>,
 }
 
 impl Reservations {
-    /// The workload with this name, or with a replica of this name.
-    fn workload(&self, name: &Name) -> Option<&WorkloadName> {
-        if self.workloads.is_empty() {
+    /// The reservation of this name, or of the set to which a replica of this name belongs.
+    fn reserved(&self, name: &Name) -> Option<&ReservedName> {
+        if self.for_hosts.is_empty() {
             return None;
         }
         let of_replica = name.as_str().rsplit_once('-').and_then(|(prefix, ordinal)| {
-            let workload = self.workloads.get(&prefix.parse::<Name>().ok()?)?;
-            (workload.has_replicas && ordinal.bytes().all(|byte| byte.is_ascii_digit())).then_some(workload)
+            let reserved = self.for_hosts.get(&prefix.parse::<Name>().ok()?)?;
+            (reserved.has_replicas && ordinal.bytes().all(|byte| byte.is_ascii_digit())).then_some(reserved)
         });
-        // The host of any workload can report a Service, even one with the name of another workload's replica.
-        let candidates = of_replica.into_iter().chain(self.workloads.get(name));
-        candidates.max_by_key(|workload| (workload.is_deployed, workload.has_replicas))
+        // Any host can report a name without replicas, even that of another set's replica.
+        let candidates = of_replica.into_iter().chain(self.for_hosts.get(name));
+        candidates.max_by_key(|reserved| (reserved.is_deployed, reserved.has_replicas))
     }
 }
 

@@ -24,7 +24,7 @@ pub struct Zone {
     pub former_names: BTreeMap<Name, Name>,
     /// Members without IPv6, whose IPv6 addresses are never returned.
     pub ipv4_only: BTreeSet<NodeId>,
-    /// Hosts of workloads that no longer renew their lease. The instances on their guests are unhealthy.
+    /// Nodes that no longer renew the lease on which their guests depend. The instances on their guests are unhealthy.
     pub silent_hosts: BTreeSet<NodeId>,
     /// Members by name. If two members have the same name, this is the one that owns it.
     pub nodes: BTreeMap<Name, ZoneNode>,

@@ -53,7 +53,7 @@ use super::counters::Counters;
 use super::limits::UPSTREAM_TIMEOUT;
 use super::message::{HEADER_LENGTH, Request};
 use super::rules::{self, Rules};
-use super::view::ClusterNames;
+use super::view::DnsView;
 use crate::net::Network;
 use exchange::exchange;
 use upstreams::SettingsCache;
@@ -82,7 +82,7 @@ struct Inner {
     /// The addresses of this machine's replicas.
     replicas: ArcSwap<BTreeSet<IpAddr>>,
     /// The names that only they see.
-    cluster_names: ArcSwap<ClusterNames>,
+    dns_view: ArcSwap<DnsView>,
     /// Whether this machine sends us its queries for all names.
     serves_host: AtomicBool,
     /// Whether the firewall keeps this machine's queries for mesh names from other servers.
@@ -108,7 +108,7 @@ impl Forwarding {
             exit: ArcSwapOption::empty(),
             rules: ArcSwap::default(),
             replicas: ArcSwap::default(),
-            cluster_names: ArcSwap::default(),
+            dns_view: ArcSwap::default(),
             serves_host: AtomicBool::new(false),
             confines_names: AtomicBool::new(false),
             fixed_upstreams,
@@ -181,13 +181,13 @@ impl Forwarding {
     }
 
     /// Replaces the names that only replicas see.
-    pub(crate) fn set_cluster_names(&self, names: ClusterNames) {
-        self.0.cluster_names.store(Arc::new(names));
+    pub(crate) fn set_dns_view(&self, names: DnsView) {
+        self.0.dns_view.store(Arc::new(names));
     }
 
     /// These names, if the source may see them.
-    pub(super) fn cluster_names(&self, source: IpAddr) -> Option<Arc<ClusterNames>> {
-        self.is_replica(source).then(|| self.0.cluster_names.load_full())
+    pub(super) fn dns_view(&self, source: IpAddr) -> Option<Arc<DnsView>> {
+        self.is_replica(source).then(|| self.0.dns_view.load_full())
     }
 
     pub(super) fn uses_exit(&self) -> bool {

@@ -16,7 +16,7 @@
 //! | `<service>` | A, AAAA, SRV, TXT of all healthy instances, the nearest first |
 //! | `<service>.<node>`, `<node>.<service>` | the same, for the instance on that node |
 //! | `v<version>.<service>` | the same, for that version, with hyphens for dots: `v1-4.web` |
-//! | `<ordinal>.<service>`, `<replica>.<service>` | the same, for that replica of a workload: `0.web`, `web-0.web` |
+//! | `<ordinal>.<service>`, `<replica>.<service>` | the same, for that replica of a set: `0.web`, `web-0.web` |
 //! | `<any host name>.<service>` | same as `<service>` |
 //! | `_<service>._tcp`, `_<type>._tcp` (`_udp`) | SRV; PTR to browse. `<type>` is an instance's label `type`, such as `http` |
 //! | `<service> on <node>._<type>._tcp` | SRV, TXT; with a version `<service> <version> on <node>` |
@@ -29,7 +29,7 @@
 //!
 //! Admins can add records and name servers (`rules`). Their records only fill the names that the zone leaves free.
 //!
-//! The replicas of this machine also see the names of Kubernetes Services (`cluster`).
+//! The replicas of this machine also see the records that a program has set for them (`view`).
 //!
 //! If names collide, a node hides a service, and both hide a guest. Below a service, a node hides a version.
 //!
@@ -79,12 +79,12 @@ use server::{Job, Listening, Server, Sockets};
 
 pub use authority::is_answerable;
 pub use counters::Counters;
-pub use domain::{Domain, DomainError, loopback_address};
+pub use domain::{Domain, loopback_address};
 pub use forward::Forwarding;
 pub(crate) use limits::LOOKUPS_MAX;
 pub(crate) use resolver::{Resolver, ShortNames};
 pub(crate) use rules::{Rules, Servers};
-pub use view::{ClusterData, ClusterNames};
+pub use view::{DnsView, ViewData};
 
 /// A query for a service that the zone does not know.
 #[derive(Debug)]

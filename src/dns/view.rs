@@ -1,6 +1,6 @@
-//! The names of Kubernetes Services. `hopmesh-work` computes them, and only the replicas of this machine see them.
+//! The DNS view of replicas: records that a program has computed, and that only the replicas of this machine see.
 //!
-//! The node keeps them in memory, so that they still resolve while the agent restarts.
+//! The node keeps them in memory, so that they still resolve while the program restarts.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,20 +12,24 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use super::limits::{REPLICA_TTL_S, TXT_STRING_LENGTH_MAX};
 use super::rules::{Found, parse};
 
-/// The domain of the names. Only pointers lie outside it, so a program cannot redirect mesh or internet names.
-const DOMAIN: &str = "cluster.local";
-/// The domain of the namespace whose replicas also search the mesh.
-const DEFAULT_SERVICES: &str = "default.svc.cluster.local";
+/// The domain of the names, which the internet does not have (RFC 6762). Only pointers lie outside it, so a program cannot
+/// redirect other names.
+const DOMAIN: &str = "local";
 /// The domain of pointers.
 const REVERSE_DOMAIN: &str = "in-addr.arpa";
 
-/// Records by full name.
+/// Records that only the replicas of this machine see.
 #[derive(Debug, Default)]
-pub struct ClusterNames(BTreeMap<Name, Vec<RData>>);
+pub struct DnsView {
+    /// By full name.
+    records: BTreeMap<Name, Vec<RData>>,
+    /// The domain that replicas search before the mesh's zone.
+    search_domain: Option<Name>,
+}
 
 /// The content of a record. Names are full names.
 #[derive(Debug)]
-pub enum ClusterData {
+pub enum ViewData {
     /// A or AAAA.
     Address(IpAddr),
     /// CNAME.
@@ -38,33 +42,42 @@ pub enum ClusterData {
     Text(String),
 }
 
-impl ClusterNames {
-    /// Adds a record. Returns `None` if a name is invalid, or outside `cluster.local` or, for a pointer, `in-addr.arpa`.
-    pub fn add(&mut self, name: &str, data: &ClusterData) -> Option<()> {
-        let domain = if matches!(data, ClusterData::Pointer(_)) { REVERSE_DOMAIN } else { DOMAIN };
+impl DnsView {
+    /// An empty view for replicas that search this domain before the mesh's zone. Returns `None` if the domain is invalid.
+    #[must_use]
+    pub fn with_search_domain(domain: &str) -> Option<Self> {
+        Some(Self { records: BTreeMap::new(), search_domain: Some(parse(domain)?) })
+    }
+
+    /// Adds a record. Returns `None` if a name is invalid, or outside `local` or, for a pointer, `in-addr.arpa`.
+    pub fn add(&mut self, name: &str, data: &ViewData) -> Option<()> {
+        let domain = if matches!(data, ViewData::Pointer(_)) { REVERSE_DOMAIN } else { DOMAIN };
         let name = parse(name)?;
         parse(domain)?.zone_of(&name).then_some(())?;
         let data = match data {
-            ClusterData::Address(address) => RData::from(*address),
-            ClusterData::Alias(target) => RData::CNAME(CNAME(parse(target)?)),
-            ClusterData::Pointer(target) => RData::PTR(PTR(parse(target)?)),
-            ClusterData::Server(target, port) => RData::SRV(SRV::new(0, 1, *port, parse(target)?)),
-            ClusterData::Text(text) => {
+            ViewData::Address(address) => RData::from(*address),
+            ViewData::Alias(target) => RData::CNAME(CNAME(parse(target)?)),
+            ViewData::Pointer(target) => RData::PTR(PTR(parse(target)?)),
+            ViewData::Server(target, port) => RData::SRV(SRV::new(0, 1, *port, parse(target)?)),
+            ViewData::Text(text) => {
                 RData::TXT(TXT::from_bytes(text.as_bytes().chunks(TXT_STRING_LENGTH_MAX).collect()))
             }
         };
-        self.0.entry(name).or_default().push(data);
+        self.records.entry(name).or_default().push(data);
         Some(())
     }
 
     /// Looks up a question. Returns `None` if its name has no records.
     ///
-    /// That includes the name of a namespace, although names below it exist: musl ends its search at an empty answer.
+    /// That includes a name with records below it: musl ends its search at an empty answer.
     pub(super) fn find(&self, question: &Query, mesh: &Name) -> Option<Found> {
-        if self.is_ipv6_fallback(question, mesh) {
-            return Some(Found::Records(vec![]));
+        // The mesh's zone may lie below `local` too.
+        if mesh.zone_of(&question.name) {
+            return self.is_ipv6_fallback(question, mesh).then(|| Found::Records(vec![]));
         }
-        let all = self.0.get(&question.name).or_else(|| self.0.get(&with_hyphens(&question.name)?))?;
+
+        let all =
+            self.records.get(&question.name).or_else(|| self.records.get(&with_hyphens(&question.name)?))?;
         if let Some(RData::CNAME(target)) = all.first() {
             return Some(Found::Alias(target.0.clone()));
         }
@@ -73,20 +86,21 @@ impl ClusterNames {
         Some(Found::Records(wanted.map(record).collect()))
     }
 
-    /// Services have no IPv6 address, and some resolvers then continue their search in the mesh. They must not get the
-    /// pods' own addresses there, where servers often do not listen.
+    /// If a name in the search domain has no IPv6 address, some resolvers continue their search in the mesh. They must not
+    /// get the replicas' own addresses there, where servers often do not listen.
     fn is_ipv6_fallback(&self, question: &Query, mesh: &Name) -> bool {
-        if question.query_type != RecordType::AAAA || !mesh.zone_of(&question.name) {
+        let (RecordType::AAAA, Some(domain)) = (question.query_type, &self.search_domain) else {
             return false;
-        }
+        };
+
         let relative = question.name.iter().take(question.name.iter().len() - mesh.iter().len());
-        let full = Name::from_labels(relative.chain(DEFAULT_SERVICES.split('.').map(str::as_bytes)));
-        let records = full.ok().and_then(|full| self.0.get(&full));
+        let full = Name::from_labels(relative.chain(domain.iter()));
+        let records = full.ok().and_then(|full| self.records.get(&full));
         records.is_some_and(|all| all.iter().any(|data| data.record_type() == RecordType::A))
     }
 }
 
-/// The services of a Compose file may have names such as `my_db`, which is `my-db` in Hopmesh.
+/// Our names have no underscores, so a program that asks for `my_db` means `my-db`.
 fn with_hyphens(name: &Name) -> Option<Name> {
     let first = name.iter().next()?.iter().map(|byte| if *byte == b'_' { b'-' } else { *byte });
     name.base_name().prepend_label(first.collect::<Vec<u8>>()).ok()

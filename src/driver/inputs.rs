@@ -39,7 +39,7 @@ pub(super) enum InputKind {
     Firewall,
     Rotation(Box<Result<Joined>>),
     Service(ServiceEvent),
-    /// The lease of this machine's replicas must be checked.
+    /// The lease of this machine's guests must be checked.
     Heartbeat,
     WallClock,
     Deadline,

@@ -18,6 +18,7 @@ pub(crate) mod enrol;
 mod events;
 mod files;
 mod firewall;
+mod guest_leases;
 mod http_proxy;
 mod inputs;
 mod lifecycle;
@@ -48,6 +49,7 @@ pub use offline::{check_member_of, is_member, leave_offline, was_userspace};
 pub use ping::{Pings, Pong};
 pub use progress::Progress;
 pub use report::{Reachability, Report};
+pub use reservations::is_read_by_node;
 pub use rotation::Rotated;
 pub use services::{Services, Withdrawn};
 pub use snapshots::{Snapshots, ZONES_MAX};
@@ -78,7 +80,7 @@ use self::inputs::{Input, InputKind, Inputs};
 use self::lifecycle::Lifecycle;
 use self::rotation::KeyRotation;
 use crate::dial::Dialer;
-use crate::dns::{ClusterNames, LOOKUPS_MAX};
+use crate::dns::{DnsView, LOOKUPS_MAX};
 use crate::error::{CallError, CallErrorKind, Pending};
 use crate::guests::{GuestThread, Guests};
 use crate::host::{HostManager, HostOutput, HostParams, NameSources, consent};
@@ -101,7 +103,7 @@ pub struct Driver {
     /// The network's names, records and grants, for readers in other tasks.
     pub snapshots: Snapshots,
     rotation: KeyRotation,
-    heartbeat: reservations::Heartbeat,
+    heartbeat: guest_leases::Heartbeat,
     files: StateFiles,
     shared: Arc<Shared>,
     underlay: Arc<dyn Underlay>,
@@ -151,7 +153,7 @@ impl Driver {
             services: Services::new(device.name(), network.clone(), snapshots.zone()),
             lookups: Lookups::default(),
             pings: Pings::default(),
-            heartbeat: reservations::Heartbeat::default(),
+            heartbeat: guest_leases::Heartbeat::default(),
             rotation: KeyRotation::new(&settings, underlay.clone()),
             discovery: Discovery::start(&settings, underlay.clone(), &directory),
             nat64: Nat64Discovery::start(underlay.clone(), device.name()),
@@ -570,15 +572,15 @@ impl Driver {
 
     fn set_app_records(&mut self, records: Arc<overlay::AppRecords>) {
         let own = self.node.claims().node;
-        self.node.naming_mut().handle_workloads(reservations::heads(&records));
-        self.node.naming_mut().handle_silent_hosts(reservations::silent_hosts(&records, own));
+        self.node.naming_mut().handle_reserved_names(reservations::requests(&records));
+        self.node.naming_mut().handle_silent_hosts(guest_leases::silent_hosts(&records, own));
         self.heartbeat.handle_records(&records, own);
         self.snapshots.publish_app_records(records);
     }
 
     /// Replaces the names that only this machine's replicas see.
-    pub fn set_cluster_names(&self, names: ClusterNames) {
-        self.host.set_cluster_names(names);
+    pub fn set_dns_view(&self, names: DnsView) {
+        self.host.set_dns_view(names);
     }
 
     /// Carries out the outputs of a command, and reports whether its changes are on the disk.

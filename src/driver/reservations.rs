@@ -1,109 +1,60 @@
-//! Reads the names of workloads from the records of `hopmesh-work` (`addons/work/src/records.rs`).
+//! Names that programs reserve for the hosts of their replicas.
 //!
-//! Every node needs them, also one without an agent: its DNS server must know which instances count.
-//!
-//! The instances of replicas last a minute, because a machine cannot renew hundreds of them every few seconds. One short
-//! lease shows that the machine is alive. Normally that is the agent's. While the agent is down, the node has its own.
+//! A program requests a name in a record below `NAMESPACE/.reserve/`. So every node knows the request, also one without that
+//! program: its DNS server must know which instances count.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+mod version_0_2;
 
-use overlay::{AppRecord, AppRecords, Node, WorkloadHead};
-use platform::clock;
+use overlay::{AppRecord, AppRecords, NameReservation};
 use serde::Deserialize;
-use tokio::time::{Instant, sleep_until};
-use wire::NodeId;
 use wire::record::AppRecordName;
 
-const AGENT_LEASE: &str = "work/lease";
-const NODE_LEASE: &str = "work/alive";
-const SLOTS: &str = "work/slot/";
-/// Duration of the node's lease, like that of the agent's.
-const LEASE: Duration = Duration::from_secs(15);
-/// Interval at which the node checks the agent's lease, and renews its own.
-const RENEWAL: Duration = Duration::from_secs(5);
-/// The agent is late if its lease ends within this time. It normally renews with 10 s left.
-const LATE: Duration = Duration::from_secs(9);
+pub(super) use version_0_2::leasing_namespace as leasing_namespace_in_0_2;
 
-/// Keeps this machine's replicas in DNS while their agent does not renew its lease.
-#[derive(Default)]
-pub(super) struct Heartbeat {
-    /// `None` while this machine has no slots.
-    due: Option<Instant>,
-}
+use super::guest_leases::LEASED;
 
+/// The folder of requests in each namespace.
+const RESERVE: &str = ".reserve/";
+
+/// The value of a request, in JSON. The fields are those of [`NameReservation`].
 #[derive(Deserialize)]
-struct Key {
-    kind: String,
+struct Request {
     name: String,
-}
-
-#[derive(Deserialize)]
-struct Head {
+    #[serde(default)]
+    has_replicas: bool,
+    #[serde(default)]
     generation: u64,
-    digest: Option<String>,
+    #[serde(default)]
+    is_deleted: bool,
 }
 
-impl Heartbeat {
-    pub(super) fn handle_records(&mut self, records: &AppRecords, own: NodeId) {
-        let has_slots = records.with_prefix(SLOTS).iter().any(|record| record.owner() == own);
-        self.due = has_slots.then(|| self.due.unwrap_or_else(Instant::now));
-    }
-
-    /// Waits until [`Self::beat`] is due. Cancel-safe.
-    pub(super) async fn due(&self) {
-        match self.due {
-            Some(due) => sleep_until(due).await,
-            None => std::future::pending().await,
-        }
-    }
-
-    pub(super) fn beat(&mut self, node: &mut Node) {
-        self.due = Some(Instant::now() + RENEWAL);
-        let now = clock::now();
-        let own = node.claims().node;
-        let is_current = |lease: &AppRecord| lease.owner() == own && lease.expires > Some(now + LATE);
-        let has_agent = node.directory().app_records().with_name(&name(AGENT_LEASE)).iter().any(is_current);
-        let has_replicas = node.naming().published_services().any(|service| service.guest().is_some());
-        if has_replicas
-            && !has_agent
-            && let Err(error) = node.directory_mut().put_record(&name(NODE_LEASE), &[], Some(LEASE), now)
-        {
-            tracing::debug!(%error, "cannot renew the lease of this machine's replicas");
-        }
-    }
+/// Whether nodes act on the record with this name.
+#[must_use]
+pub fn is_read_by_node(name: &AppRecordName) -> bool {
+    [RESERVE, LEASED].iter().any(|folder| namespace_with(folder, name.as_str()).is_some())
 }
 
-/// The other machines that have slots, but no lease.
-pub(super) fn silent_hosts(records: &AppRecords, own: NodeId) -> BTreeSet<NodeId> {
-    let leases = [AGENT_LEASE, NODE_LEASE].map(name);
-    if !leases.iter().all(|lease| records.is_complete_for(lease)) {
-        return BTreeSet::new();
-    }
-    let mut hosts: BTreeSet<_> = records.with_prefix(SLOTS).iter().map(AppRecord::owner).collect();
-    for alive in leases.iter().flat_map(|lease| records.with_name(lease)).map(AppRecord::owner).chain([own]) {
-        hosts.remove(&alive);
-    }
-    hosts
+/// The namespace of a record that lies in this folder of it.
+pub(super) fn namespace_with<'a>(folder: &str, name: &'a str) -> Option<&'a str> {
+    let (namespace, rest) = name.split_once('/')?;
+    rest.starts_with(folder).then_some(namespace)
 }
 
-fn name(text: &str) -> AppRecordName {
-    text.parse().expect("our constants are valid names")
+/// The requests of all nodes. Malformed ones are ignored.
+pub(super) fn requests(records: &AppRecords) -> Vec<NameReservation> {
+    let current = records.with_prefix("").iter().filter_map(request);
+    current.chain(version_0_2::requests(records)).collect()
 }
 
-/// The heads of the objects that have a name in DNS.
-pub(super) fn heads(records: &AppRecords) -> Vec<WorkloadHead> {
-    records.with_prefix("work/head/").iter().filter_map(head).collect()
-}
-
-fn head(record: &AppRecord) -> Option<WorkloadHead> {
-    let (key, head): (Key, Head) = serde_json::from_slice(record.value()).ok()?;
-    let is_service = key.kind == "service";
-    (is_service || key.kind == "workload").then_some(WorkloadHead {
-        name: key.name.parse().ok()?,
-        is_service,
+fn request(record: &AppRecord) -> Option<NameReservation> {
+    namespace_with(RESERVE, record.name())?;
+    let Request { name, has_replicas, generation, is_deleted } =
+        serde_json::from_slice(record.value()).ok()?;
+    Some(NameReservation {
+        name: name.parse().ok()?,
+        has_replicas,
         publisher: record.owner(),
-        generation: head.generation,
-        is_deleted: head.digest.is_none(),
+        generation,
+        is_deleted,
     })
 }

@@ -578,7 +578,7 @@ impl From<PublishError> for CallError {
             PublishError::Revoked
             | PublishError::NodeName(_)
             | PublishError::GuestName(_)
-            | PublishError::WorkloadName(_)
+            | PublishError::ReservedName(_)
             | PublishError::Taken { .. }
             | PublishError::TooManyShared
             | PublishError::NotShared(_)

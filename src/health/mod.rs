@@ -68,7 +68,7 @@ struct Check {
     at: CheckTarget,
     /// Whether the server expects a PROXY header.
     needs_header: bool,
-    /// Whether the server is a guest, such as the replica of a workload. Its program starts, repairs and withdraws it.
+    /// Whether the server is a guest, such as a replica. Its program starts, repairs and withdraws it.
     is_guest: bool,
     /// Keeps a late verdict from an aborted task from being attributed to its successor.
     number: u32,

@@ -248,8 +248,8 @@ impl HostManager {
     }
 
     /// Replaces the names that only this machine's replicas see.
-    pub(crate) fn set_cluster_names(&self, names: crate::dns::ClusterNames) {
-        self.desired.names.forwarding.set_cluster_names(names);
+    pub(crate) fn set_dns_view(&self, names: crate::dns::DnsView) {
+        self.desired.names.forwarding.set_dns_view(names);
     }
 
     /// Forwards DNS queries for names outside the mesh: for our guests, which may know no other server, and for all

@@ -117,6 +117,7 @@ impl Ledger {
     }
 
     /// The numbers of accepted and of dialled connections.
+    #[cfg(test)]
     pub(super) fn counts(&self) -> (usize, usize) {
         (self.accepted.taken(), self.dialled.taken())
     }

@@ -30,8 +30,7 @@ use dial::Dial;
 use limits::{EVENTS_MAX, Timing};
 
 pub use dial::DialError;
-pub use limits::{ACCEPTED_MAX, ACCEPTED_PER_PREFIX_MAX, DATAGRAM_LENGTH_MAX, DIALLED_MAX};
-pub use outbound::{SendError, StreamSender};
+pub use outbound::StreamSender;
 pub use proxy::Proxy;
 pub use server::StreamServer;
 
@@ -250,6 +249,7 @@ impl Streams {
 
     /// The numbers of accepted and of dialled streams, including those that are not open yet.
     #[must_use]
+    #[cfg(test)]
     pub fn counts(&self) -> (usize, usize) {
         lock(&self.shared.ledger).counts()
     }

@@ -58,6 +58,7 @@ impl StreamSender {
 
     /// The number of datagrams that [`StreamSender::try_send`] has rejected, on all streams since the start.
     #[must_use]
+    #[cfg(test)]
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Relaxed)
     }

@@ -7,6 +7,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
+use super::limits::{ACCEPTED_PER_PREFIX_MAX, DATAGRAM_LENGTH_MAX};
+use super::outbound::SendError;
 use super::*;
 
 /// Maximum time to wait for anything that must happen.

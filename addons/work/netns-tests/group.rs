@@ -31,6 +31,7 @@ AddOn {
         "daemon/src/vwires/",
         "policy/src/replicas",
         "src/dns/view",
+        "src/driver/guest_leases",
         "src/driver/reservations",
     ],
     benchmark: Benchmark { name: "work", crates: &["hopmesh-work", "hopmesh-work-runner", "xtask"] },

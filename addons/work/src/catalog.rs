@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use api::{ClusterRecord, ClusterRecordKind};
+use api::{ViewRecord, ViewRecordKind};
 use work_model::{
     API_SERVICE, CLUSTER_DOMAIN, Content, Key, Labels, Port, PortOptions, ServiceOptions, cluster_address,
 };
@@ -56,8 +56,13 @@ pub(crate) fn build<'a>(
     services
 }
 
-pub(crate) fn records(services: &[Service]) -> Vec<ClusterRecord> {
-    let version = record(format!("dns-version.{CLUSTER_DOMAIN}"), ClusterRecordKind::Text, SPECIFICATION);
+/// The domain of the namespace whose replicas also search the mesh.
+pub(crate) fn search_domain() -> String {
+    format!("default.svc.{CLUSTER_DOMAIN}")
+}
+
+pub(crate) fn records(services: &[Service]) -> Vec<ViewRecord> {
+    let version = record(format!("dns-version.{CLUSTER_DOMAIN}"), ViewRecordKind::Text, SPECIFICATION);
     let mut records: Vec<_> =
         services.iter().chain([&Service::api()]).flat_map(Service::records).chain([version]).collect();
     // Addresses come first, so they are the last to be cut off.
@@ -159,11 +164,11 @@ impl Service {
         instance.is_healthy.then_some(endpoint)
     }
 
-    fn records(&self) -> Vec<ClusterRecord> {
+    fn records(&self) -> Vec<ViewRecord> {
         let (name, namespace) = Key::split(&self.name);
         let domain = format!("{name}.{namespace}.svc.{CLUSTER_DOMAIN}");
         if let Some(target) = &self.options.external_name {
-            return vec![record(domain, ClusterRecordKind::Alias, target)];
+            return vec![record(domain, ViewRecordKind::Alias, target)];
         }
         let mut records = vec![];
         if let Some(address) = self.address {
@@ -172,7 +177,7 @@ impl Service {
         }
         for endpoint in &self.endpoints {
             let host = format!("{}.{domain}", endpoint.host);
-            records.push(record(host.clone(), ClusterRecordKind::Address, endpoint.address));
+            records.push(record(host.clone(), ViewRecordKind::Address, endpoint.address));
             if self.address.is_none() {
                 records.extend(self.server_records(&domain, &host, endpoint.address, &endpoint.targets));
             }
@@ -187,11 +192,11 @@ impl Service {
         host: &str,
         address: Ipv4Addr,
         numbers: &[Option<u16>],
-    ) -> Vec<ClusterRecord> {
+    ) -> Vec<ViewRecord> {
         let reverse = format!("{}.in-addr.arpa", Ipv4Addr::from_bits(address.to_bits().swap_bytes()));
         let mut records = vec![
-            record(domain.into(), ClusterRecordKind::Address, address),
-            record(reverse, ClusterRecordKind::Pointer, host),
+            record(domain.into(), ViewRecordKind::Address, address),
+            record(reverse, ViewRecordKind::Pointer, host),
         ];
         for (index, number) in numbers.iter().enumerate() {
             let Some(number) = number else { continue };
@@ -199,9 +204,9 @@ impl Service {
             let named = self.port_name(index).map(|name| format!("_{name}._{protocol}.{domain}"));
             // Programs such as peer-finder ask for the SRV records of the service itself, which CoreDNS answers.
             for name in named.into_iter().chain([domain.into()]) {
-                records.push(ClusterRecord {
+                records.push(ViewRecord {
                     port: (*number).into(),
-                    ..record(name, ClusterRecordKind::Server, host)
+                    ..record(name, ViewRecordKind::Server, host)
                 });
             }
         }
@@ -236,8 +241,8 @@ impl Service {
     }
 }
 
-fn record(name: String, kind: ClusterRecordKind, value: impl ToString) -> ClusterRecord {
-    ClusterRecord { name, kind: kind.into(), value: value.to_string(), port: 0 }
+fn record(name: String, kind: ViewRecordKind, value: impl ToString) -> ViewRecord {
+    ViewRecord { name, kind: kind.into(), value: value.to_string(), port: 0 }
 }
 
 fn protocol(port: Port) -> &'static str {

@@ -19,6 +19,7 @@ use crate::agent::{Agent, update};
 use crate::limits::{PLAN_PAUSE, RETRY};
 use crate::pod::Order;
 use crate::records::{self, Bindings, Claim};
+use crate::records::{Leased, Reservation};
 use crate::{guest, images, pod, state};
 
 pub(crate) struct Reconciler {
@@ -28,6 +29,8 @@ pub(crate) struct Reconciler {
     epoch: u64,
     claims: watch::Sender<Vec<Claim>>,
     heads: watch::Sender<Vec<(Key, Head)>>,
+    reservations: watch::Sender<Vec<Reservation>>,
+    leased: watch::Sender<Vec<Leased>>,
     bindings: watch::Sender<Vec<Bindings>>,
     /// Each set holds one fetch task. Dropping the set cancels the task.
     fetches: BTreeMap<(Key, Head), JoinSet<()>>,
@@ -46,13 +49,27 @@ impl Reconciler {
                 .map(|(_, claim)| claim)
                 .collect();
         let planner = new_planner(&agent, &claims);
+        let leased = watch::Sender::new(leased(&claims));
         let claims = watch::Sender::new(claims);
         let heads = watch::Sender::default();
+        let reservations = watch::Sender::default();
         let bindings = watch::Sender::default();
-        let mut this = Self { agent, planner, epoch: 0, claims, heads, bindings, fetches: BTreeMap::new() };
+        let mut this = Self {
+            agent,
+            planner,
+            epoch: 0,
+            claims,
+            heads,
+            reservations,
+            leased,
+            bindings,
+            fetches: BTreeMap::new(),
+        };
         this.plan(true);
         spawn_local(records::publish(this.agent.clone(), this.claims.subscribe()));
         spawn_local(records::publish(this.agent.clone(), this.heads.subscribe()));
+        spawn_local(records::publish(this.agent.clone(), this.reservations.subscribe()));
+        spawn_local(records::publish(this.agent.clone(), this.leased.subscribe()));
         spawn_local(records::publish(this.agent.clone(), this.bindings.subscribe()));
         Ok(this)
     }
@@ -108,6 +125,7 @@ impl Reconciler {
         let plan = self.planner.plan(&agent.network.borrow().view, &slots, now_ms());
         self.apply(&plan);
         let claims = plan.slots.iter().map(|slot| self.describe(slot, &pods, &plan)).collect();
+        update(&self.leased, leased(&claims));
         if update(&self.claims, claims) {
             agent.wake.notify_one();
         }
@@ -187,7 +205,9 @@ impl Reconciler {
         if let Err(error) = agent.accept_heads(&signers) {
             tracing::warn!("this machine ignores changes until its disk has room: {error:#}");
         }
-        update(&self.heads, agent.heads_to_publish(&signers));
+        let heads = agent.heads_to_publish(&signers);
+        update(&self.reservations, heads.iter().filter_map(Reservation::of).collect());
+        update(&self.heads, heads);
         let store = agent.store.borrow();
         let mut running = std::mem::take(&mut self.fetches);
         for (key, head) in &store.heads {
@@ -251,6 +271,11 @@ async fn adopt_pods(agent: &Rc<Agent>) -> Result<()> {
         agent.close_guest(orphan).await?;
     }
     Ok(())
+}
+
+/// Only a machine with slots needs its lease.
+fn leased(claims: &[Claim]) -> Vec<Leased> {
+    if claims.is_empty() { vec![] } else { vec![Leased] }
 }
 
 fn new_planner(agent: &Agent, claims: &[Claim]) -> Planner {

@@ -1,7 +1,7 @@
 //! The records in the namespace `work`. All values are JSON.
 //!
 //! A deleted name counts against the node's quota for two hours, so heads and slots have numbered names that are reused.
-//! The daemon reads the heads too, to reserve their names (`src/driver/reservations.rs`).
+//! Nodes read only [`Reservation`], [`Leased`] and the lease (docs/reference/api.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tonic::{Code, Status};
-use work_model::{Key, Phase};
+use work_model::{Key, Kind, Phase};
 use work_placement::{Head, Offer, Slot};
 
 use crate::agent::Agent;
@@ -123,6 +123,48 @@ impl Row for (Key, Head) {
 
     fn is_same(&self, other: &Self) -> bool {
         self.0 == other.0
+    }
+}
+
+/// A request to all nodes: only the hosts of this workload or service may publish under its name.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Reservation {
+    name: String,
+    has_replicas: bool,
+    generation: u64,
+    is_deleted: bool,
+}
+
+impl Reservation {
+    /// `None` for an object without a name in DNS.
+    pub(crate) fn of((key, head): &(Key, Head)) -> Option<Self> {
+        let has_replicas = key.kind == Kind::Workload;
+        (has_replicas || key.kind == Kind::Service).then(|| Self {
+            name: key.name.clone(),
+            has_replicas,
+            generation: head.generation,
+            is_deleted: head.digest.is_none(),
+        })
+    }
+}
+
+impl Row for Reservation {
+    const PREFIX: &str = "work/.reserve/";
+
+    fn is_same(&self, other: &Self) -> bool {
+        self.name == other.name && self.has_replicas == other.has_replicas
+    }
+}
+
+/// Tells all nodes that this machine's replicas count only while it renews its [`Lease`].
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Leased;
+
+impl Row for Leased {
+    const PREFIX: &str = "work/.leased/";
+
+    fn is_same(&self, _: &Self) -> bool {
+        true
     }
 }
 

@@ -109,9 +109,11 @@ async fn keep_names(agent: &Agent) {
     loop {
         let epoch = mirror.borrow().epoch;
         changes.mark_unchanged();
-        let request =
-            api::SetClusterNamesRequest { records: catalog::records(&agent.services.current().await) };
-        let set = async { agent.node.client()?.wires().set_cluster_names(request).await }.await;
+        let request = api::SetDnsViewRequest {
+            records: catalog::records(&agent.services.current().await),
+            search_domain: Some(catalog::search_domain()),
+        };
+        let set = async { agent.node.client()?.wires().set_dns_view(request).await }.await;
         match &set {
             Err(error) if agent.node.is_running() && pause == RETRY => {
                 tracing::warn!("replicas cannot resolve services: {}; upgrade the node", error.message());

@@ -9325,6 +9325,9 @@ pub mod records_client {
     /// at most 128 characters. Each node has its own record for a name, so several nodes can have one with the same name. The
     /// node signs its records, and no other node can change them.
     ///
+    /// The node itself reads the records below NAMESPACE/.reserve/, which reserve names, and those below NAMESPACE/.leased/, which
+    /// make guests depend on a lease. Writing them also needs the permission "wires".
+    ///
     /// The user of a program may read all records, and write those in the namespaces that its file permits: see docs/reference/api.md.
     #[derive(Debug, Clone)]
     pub struct RecordsClient<T> {
@@ -9582,6 +9585,9 @@ pub mod records_server {
     /// is one DNS label in lower case, and the rest consists of printable ASCII characters without spaces. The whole name has
     /// at most 128 characters. Each node has its own record for a name, so several nodes can have one with the same name. The
     /// node signs its records, and no other node can change them.
+    ///
+    /// The node itself reads the records below NAMESPACE/.reserve/, which reserve names, and those below NAMESPACE/.leased/, which
+    /// make guests depend on a lease. Writing them also needs the permission "wires".
     ///
     /// The user of a program may read all records, and write those in the namespaces that its file permits: see docs/reference/api.md.
     #[derive(Debug)]
@@ -12355,27 +12361,31 @@ pub struct WireChange {
 /// Request to replace the DNS records for replicas.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct SetClusterNamesRequest {
+pub struct SetDnsViewRequest {
     /// All records.
     #[prost(message, repeated, tag = "1")]
-    pub records: ::prost::alloc::vec::Vec<ClusterRecord>,
+    pub records: ::prost::alloc::vec::Vec<ViewRecord>,
+    /// The domain that replicas search before the mesh's zone. If a name has an IPv4 address there, replicas get no IPv6
+    /// address for the same name in the zone.
+    #[prost(string, optional, tag = "2")]
+    pub search_domain: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The records are in use.
 #[derive(serde::Serialize)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SetClusterNamesReply {}
+pub struct SetDnsViewReply {}
 /// A DNS record for replicas.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ClusterRecord {
-    /// Full name below cluster.local; for a pointer, below in-addr.arpa.
+pub struct ViewRecord {
+    /// Full name below local; for a pointer, below in-addr.arpa.
     #[prost(string, tag = "1")]
     #[serde(serialize_with = "crate::json::text")]
     pub name: ::prost::alloc::string::String,
     /// Type of the record.
-    #[prost(enumeration = "ClusterRecordKind", tag = "2")]
-    #[serde(serialize_with = "crate::json::name::<ClusterRecordKind, _>")]
-    #[serde(deserialize_with = "crate::json::number::<ClusterRecordKind, _>")]
+    #[prost(enumeration = "ViewRecordKind", tag = "2")]
+    #[serde(serialize_with = "crate::json::name::<ViewRecordKind, _>")]
+    #[serde(deserialize_with = "crate::json::number::<ViewRecordKind, _>")]
     pub kind: i32,
     /// An address, a full name or a text, depending on the type.
     #[prost(string, tag = "3")]
@@ -12459,7 +12469,7 @@ impl InternetAccess {
 /// Type of a DNS record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
-pub enum ClusterRecordKind {
+pub enum ViewRecordKind {
     /// Unknown.
     Unspecified = 0,
     /// A or AAAA.
@@ -12473,30 +12483,30 @@ pub enum ClusterRecordKind {
     /// TXT.
     Text = 5,
 }
-impl ClusterRecordKind {
+impl ViewRecordKind {
     /// String value of the enum field names used in the ProtoBuf definition.
     ///
     /// The values are not transformed in any way and thus are considered stable
     /// (if the ProtoBuf definition does not change) and safe for programmatic use.
     pub fn as_str_name(&self) -> &'static str {
         match self {
-            Self::Unspecified => "CLUSTER_RECORD_KIND_UNSPECIFIED",
-            Self::Address => "CLUSTER_RECORD_KIND_ADDRESS",
-            Self::Alias => "CLUSTER_RECORD_KIND_ALIAS",
-            Self::Pointer => "CLUSTER_RECORD_KIND_POINTER",
-            Self::Server => "CLUSTER_RECORD_KIND_SERVER",
-            Self::Text => "CLUSTER_RECORD_KIND_TEXT",
+            Self::Unspecified => "VIEW_RECORD_KIND_UNSPECIFIED",
+            Self::Address => "VIEW_RECORD_KIND_ADDRESS",
+            Self::Alias => "VIEW_RECORD_KIND_ALIAS",
+            Self::Pointer => "VIEW_RECORD_KIND_POINTER",
+            Self::Server => "VIEW_RECORD_KIND_SERVER",
+            Self::Text => "VIEW_RECORD_KIND_TEXT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
     pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
         match value {
-            "CLUSTER_RECORD_KIND_UNSPECIFIED" => Some(Self::Unspecified),
-            "CLUSTER_RECORD_KIND_ADDRESS" => Some(Self::Address),
-            "CLUSTER_RECORD_KIND_ALIAS" => Some(Self::Alias),
-            "CLUSTER_RECORD_KIND_POINTER" => Some(Self::Pointer),
-            "CLUSTER_RECORD_KIND_SERVER" => Some(Self::Server),
-            "CLUSTER_RECORD_KIND_TEXT" => Some(Self::Text),
+            "VIEW_RECORD_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "VIEW_RECORD_KIND_ADDRESS" => Some(Self::Address),
+            "VIEW_RECORD_KIND_ALIAS" => Some(Self::Alias),
+            "VIEW_RECORD_KIND_POINTER" => Some(Self::Pointer),
+            "VIEW_RECORD_KIND_SERVER" => Some(Self::Server),
+            "VIEW_RECORD_KIND_TEXT" => Some(Self::Text),
             _ => None,
         }
     }
@@ -12724,13 +12734,38 @@ pub mod wires_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Wires", "Watch"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Replaces the DNS records that only the replicas of workloads see: this node's guests with names like NAME-0. The
+        /// Replaces the DNS records that only replicas see: this node's guests with names like NAME-0. The
         /// records last until the daemon stops.
+        pub async fn set_dns_view(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetDnsViewRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetDnsViewReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Wires/SetDnsView",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Wires", "SetDnsView"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// SetDnsView for programs of version 0.2, with the search domain that they assume.
         pub async fn set_cluster_names(
             &mut self,
-            request: impl tonic::IntoRequest<super::SetClusterNamesRequest>,
+            request: impl tonic::IntoRequest<super::SetDnsViewRequest>,
         ) -> std::result::Result<
-            tonic::Response<super::SetClusterNamesReply>,
+            tonic::Response<super::SetDnsViewReply>,
             tonic::Status,
         > {
             self.inner
@@ -12808,15 +12843,17 @@ pub mod wires_server {
             &self,
             request: tonic::Request<super::WatchWiresRequest>,
         ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
-        /// Replaces the DNS records that only the replicas of workloads see: this node's guests with names like NAME-0. The
+        /// Replaces the DNS records that only replicas see: this node's guests with names like NAME-0. The
         /// records last until the daemon stops.
+        async fn set_dns_view(
+            &self,
+            request: tonic::Request<super::SetDnsViewRequest>,
+        ) -> std::result::Result<tonic::Response<super::SetDnsViewReply>, tonic::Status>;
+        /// SetDnsView for programs of version 0.2, with the search domain that they assume.
         async fn set_cluster_names(
             &self,
-            request: tonic::Request<super::SetClusterNamesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetClusterNamesReply>,
-            tonic::Status,
-        >;
+            request: tonic::Request<super::SetDnsViewRequest>,
+        ) -> std::result::Result<tonic::Response<super::SetDnsViewReply>, tonic::Status>;
     }
     /// Carries packets between two TUN or TAP devices, on this machine or on two. The node ignores their addresses.
     ///
@@ -13166,21 +13203,62 @@ pub mod wires_server {
                     };
                     Box::pin(fut)
                 }
-                "/hopmesh.v1.Wires/SetClusterNames" => {
+                "/hopmesh.v1.Wires/SetDnsView" => {
                     #[allow(non_camel_case_types)]
-                    struct SetClusterNamesSvc<T: Wires>(pub Arc<T>);
-                    impl<
-                        T: Wires,
-                    > tonic::server::UnaryService<super::SetClusterNamesRequest>
-                    for SetClusterNamesSvc<T> {
-                        type Response = super::SetClusterNamesReply;
+                    struct SetDnsViewSvc<T: Wires>(pub Arc<T>);
+                    impl<T: Wires> tonic::server::UnaryService<super::SetDnsViewRequest>
+                    for SetDnsViewSvc<T> {
+                        type Response = super::SetDnsViewReply;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::SetClusterNamesRequest>,
+                            request: tonic::Request<super::SetDnsViewRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Wires>::set_dns_view(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetDnsViewSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Wires/SetClusterNames" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetClusterNamesSvc<T: Wires>(pub Arc<T>);
+                    impl<T: Wires> tonic::server::UnaryService<super::SetDnsViewRequest>
+                    for SetClusterNamesSvc<T> {
+                        type Response = super::SetDnsViewReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetDnsViewRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -13489,7 +13567,7 @@ impl crate::Named for InternetAccess {
         }
     }
 }
-impl crate::Named for ClusterRecordKind {
+impl crate::Named for ViewRecordKind {
     fn name(self) -> &'static str {
         match self {
             Self::Unspecified => "unknown",

@@ -91,6 +91,7 @@ pub(crate) fn access(path: &str) -> Access {
         | "/hopmesh.v1.Wires/Close"
         | "/hopmesh.v1.Wires/List"
         | "/hopmesh.v1.Wires/SetClusterNames"
+        | "/hopmesh.v1.Wires/SetDnsView"
         | "/hopmesh.v1.Wires/Watch" => Permission::Wires,
         "/hopmesh.v1.Diagnosis/Metrics" => Permission::Metrics,
         _ => return Access::Operator,
@@ -181,7 +182,7 @@ mod tests {
             (Permission::Publish, 2),
             (Permission::Records, 5),
             (Permission::Metrics, 1),
-            (Permission::Wires, 7),
+            (Permission::Wires, 8),
         ];
         for (permission, count) in counts {
             assert_eq!(programs(permission), count, "{permission}");

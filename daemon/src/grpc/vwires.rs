@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::stream::{iter, try_unfold};
 use hopmesh::engine::Driver;
 use hopmesh::engine::Network;
-use hopmesh::engine::{ClusterData, ClusterNames};
+use hopmesh::engine::{DnsView, ViewData};
 use platform::clock;
 use platform::vwire::VwireDevice;
 use tokio::time::{sleep, timeout};
@@ -19,6 +19,9 @@ use crate::control_thread::ControlThread;
 use crate::daemon::Daemon;
 use crate::vwires::limits::{CLOSE_WAIT, CONTEXT_LENGTH_MAX, OPEN_INTERVAL, POLICY_TIMEOUT};
 use crate::vwires::{Owner, Terms};
+
+/// The search domain that programs of version 0.2 assume.
+const SEARCH_DOMAIN_0_2: &str = "default.svc.cluster.local";
 
 /// The service for the calls of one user.
 pub(super) struct VwireService {
@@ -78,23 +81,21 @@ impl api::wires_server::Wires for VwireService {
         renewed.await.map(Response::new)
     }
 
-    async fn set_cluster_names(
-        &self,
-        call: Request<api::SetClusterNamesRequest>,
-    ) -> Reply<api::SetClusterNamesReply> {
-        let mut names = ClusterNames::default();
-        for record in &call.get_ref().records {
-            let added = parse_cluster_data(record).and_then(|data| names.add(&record.name, &data));
-            let name = &record.name;
-            added.ok_or_else(|| {
-                invalid(format!("the record {name:?} is invalid, or outside cluster.local"))
-            })?;
-        }
+    async fn set_dns_view(&self, call: Request<api::SetDnsViewRequest>) -> Reply<api::SetDnsViewReply> {
+        let view = parse_view(call.get_ref())?;
         let set = self.thread.run(move |driver| {
-            driver.set_cluster_names(names);
-            Ok(api::SetClusterNamesReply {})
+            driver.set_dns_view(view);
+            Ok(api::SetDnsViewReply {})
         });
         set.await.map(Response::new)
+    }
+
+    async fn set_cluster_names(
+        &self,
+        mut call: Request<api::SetDnsViewRequest>,
+    ) -> Reply<api::SetDnsViewReply> {
+        call.get_mut().search_domain = Some(SEARCH_DOMAIN_0_2.to_owned());
+        self.set_dns_view(call).await
     }
 
     async fn close(&self, call: Request<api::CloseWireRequest>) -> Reply<api::CloseWireReply> {
@@ -184,14 +185,30 @@ async fn adopt(descriptors: Option<&api::Descriptors>, number: u64) -> Result<Vw
     adopted.map_err(|error| invalid(format!("a wire cannot use this descriptor: {error}")))
 }
 
-fn parse_cluster_data(record: &api::ClusterRecord) -> Option<ClusterData> {
+fn parse_view(request: &api::SetDnsViewRequest) -> Result<DnsView, Status> {
+    let mut view = match &request.search_domain {
+        Some(domain) => DnsView::with_search_domain(domain)
+            .ok_or_else(|| invalid(format!("{domain:?} is not a domain")))?,
+        None => DnsView::default(),
+    };
+
+    for record in &request.records {
+        let name = &record.name;
+        let added = parse_view_data(record).and_then(|data| view.add(name, &data));
+        added
+            .ok_or_else(|| invalid(format!("the record {name:?} is invalid, or outside the domain local")))?;
+    }
+    Ok(view)
+}
+
+fn parse_view_data(record: &api::ViewRecord) -> Option<ViewData> {
     let value = record.value.clone();
     Some(match record.kind() {
-        api::ClusterRecordKind::Unspecified => return None,
-        api::ClusterRecordKind::Address => ClusterData::Address(value.parse().ok()?),
-        api::ClusterRecordKind::Alias => ClusterData::Alias(value),
-        api::ClusterRecordKind::Pointer => ClusterData::Pointer(value),
-        api::ClusterRecordKind::Server => ClusterData::Server(value, record.port.try_into().ok()?),
-        api::ClusterRecordKind::Text => ClusterData::Text(value),
+        api::ViewRecordKind::Unspecified => return None,
+        api::ViewRecordKind::Address => ViewData::Address(value.parse().ok()?),
+        api::ViewRecordKind::Alias => ViewData::Alias(value),
+        api::ViewRecordKind::Pointer => ViewData::Pointer(value),
+        api::ViewRecordKind::Server => ViewData::Server(value, record.port.try_into().ok()?),
+        api::ViewRecordKind::Text => ViewData::Text(value),
     })
 }

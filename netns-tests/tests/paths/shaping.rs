@@ -166,6 +166,8 @@ fn a_second_uplink_carries_bulk_traffic_only_if_the_owner_combines_it() {
     let reload = a.hopmesh(&["reload"]);
     assert!(reload.stderr.contains("The interface wwan0 is missing"), "{}", reload.stderr);
     assert!(a.status()["problems"].to_string().contains("The interface wwan0 is missing"));
+    let details = &a.status()["problem_details"][0];
+    assert_eq!([&details["code"], &details["fields"]["interface"]], ["uplink-missing", "wwan0"]);
     let _pings = a.ping_on(address, 100);
     await_shaping(a, "b", "choice", "combined");
     await_shaping(b, "a", "choice", "combined");

@@ -83,3 +83,29 @@ fn the_hosts_resolver_is_configured_and_restored() {
     let _ = a.launch(&wrap, &["restore-host"], None).done(DEADLINE).ok();
     assert_eq!(resolv(), BEFORE);
 }
+
+#[test]
+fn any_program_can_reserve_a_name_for_the_hosts_of_its_replicas() {
+    let lab = Lab::new();
+    let (admin, _, member, _) = lab.pair();
+    let may_publish = |machine: &Machine, name: &str| {
+        let is_published =
+            machine.hopmesh(&["publish", name, "--port", "80", "--health", "none"]).code == Some(0);
+        let _withdrawn = machine.hopmesh(&["unpublish", name]);
+        is_published
+    };
+    let put =
+        |machine: &Machine, record: &str, value: &str| drop(machine.json(&["record", "put", record, value]));
+
+    // Without a policy, only admins have the grants `deploy` and `host`.
+    put(&member, "jobs/.reserve/0", r#"{"name": "db"}"#);
+    put(&admin, "jobs/.reserve/0", r#"{"name": "web", "has_replicas": true, "generation": 1}"#);
+    wait_until("the replicas' names are reserved", DEADLINE, || {
+        (!may_publish(&member, "web-0")).then_some(())
+    });
+    assert!(!may_publish(&member, "web"));
+    assert!(may_publish(&member, "db"), "a request without a grant must not count");
+
+    put(&admin, "jobs/.reserve/0", r#"{"name": "web", "generation": 2, "is_deleted": true}"#);
+    wait_until("the name is free", DEADLINE, || may_publish(&member, "web").then_some(()));
+}

@@ -89,8 +89,8 @@ pub(super) struct Access {
     file_problems: Vec<Problem>,
     /// `None` until it is needed: most networks have no policy.
     enforcement: Option<Enforcement>,
-    /// Whether there has been a workload since the start. It needs a table even without a policy.
-    has_workloads: bool,
+    /// Whether there has been a reserved name or a private replica since the start. Both need a table even without a policy.
+    needs_table: bool,
     rego: RegoCache,
     /// Whether the inventory may have changed.
     is_inventory_old: bool,
@@ -120,7 +120,7 @@ impl Access {
             },
             file_problems: vec![],
             enforcement: None,
-            has_workloads: false,
+            needs_table: false,
             rego: RegoCache::default(),
             is_inventory_old: true,
             records_due: Some(now),
@@ -136,14 +136,14 @@ impl Access {
         &self.policy
     }
 
-    /// The table of the latest snapshot. `None` if the network has neither a policy nor workloads.
+    /// The table of the latest snapshot. `None` if the network has no policy, and nothing else needs one.
     pub(super) fn table(&self) -> Option<&Arc<Table>> {
         self.enforcement.as_ref().map(|enforcement| &enforcement.table)
     }
 
-    /// Notes that the network has a workload.
-    pub(super) fn handle_workload(&mut self) {
-        self.has_workloads = true;
+    /// Notes that the table is needed even without a policy.
+    pub(super) fn require_table(&mut self) {
+        self.needs_table = true;
     }
 
     /// The number of the latest version, which must survive a restart. The numbers of a revoked admin do not count: no
@@ -257,7 +257,7 @@ impl Access {
 
     /// Whether [`Access::handle_inventory`] must be called before the next snapshot.
     pub(super) fn needs_inventory(&self) -> bool {
-        self.is_inventory_old && (self.required.is_some() || self.has_workloads)
+        self.is_inventory_old && (self.required.is_some() || self.needs_table)
     }
 
     /// Compiles the policy, unless nothing has changed.
@@ -290,7 +290,8 @@ impl Access {
 
     /// The filter for the packets of a peer, or between our own ports. `None` if everything is allowed.
     pub(super) fn filter_for(&self, node: &NodeId) -> Option<Arc<Filter>> {
-        let is_needed = |it: &&Enforcement| !self.policy.document.allows_all() || it.placement.has_etcd;
+        let is_needed =
+            |it: &&Enforcement| !self.policy.document.allows_all() || it.placement.has_private_replica;
         let enforcement = self.enforcement.as_ref().filter(is_needed)?;
         (!enforcement.unrestricted.contains(node)).then(|| enforcement.filter.clone())
     }

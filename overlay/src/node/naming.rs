@@ -33,7 +33,7 @@ mod zone;
 
 pub use exit_budgets::ExitParams;
 pub use guest_removal::GuestRevocation;
-pub use reservations::WorkloadHead;
+pub use reservations::NameReservation;
 pub(super) use routes::RouteChanges;
 pub use routes::{
     Consent, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes, RouteRefusal, RouteState,
@@ -177,7 +177,7 @@ pub(super) struct Naming {
     /// The guests that admins have removed, by their host's IPv6 mesh address and their key, with their IPv4 addresses.
     removed_guests: BTreeMap<(Ipv6Addr, GuestKey), Option<Ipv4Addr>>,
     zone: ZoneState,
-    workloads: reservations::Workloads,
+    reserved: reservations::Inputs,
     subnets: Subnets,
     exit_budgets: ExitBudgets,
     /// Whether the workers need new routes.
@@ -205,7 +205,7 @@ impl Naming {
             hosting: Hosting::new(guests),
             removed_guests: BTreeMap::new(),
             zone: ZoneState::new(zone, now),
-            workloads: reservations::Workloads::default(),
+            reserved: reservations::Inputs::default(),
             subnets: Subnets::default(),
             exit_budgets: ExitBudgets::new(exit),
             routes_are_old: true,

@@ -102,7 +102,7 @@ impl Services {
     ) -> ZoneService {
         let mut instances = self.instances(name, ownership, inputs);
         self.order(name, &mut instances, chosen);
-        // The name of a workload is as safe as an attested one, although no admin attests it.
+        // A reserved name is as safe as an attested one, although no admin attests it.
         let weakest =
             if ownership.hosts.is_some() { OwnershipBasis::Attested } else { OwnershipBasis::Claimed };
         ZoneService { owner: ownership.holder.node, basis: ownership.holder.basis().min(weakest), instances }

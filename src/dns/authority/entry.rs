@@ -11,7 +11,7 @@ use crate::dns::reverse::Reverse;
 
 /// The label with the host name of a replica (`addons/work/src/names.rs`).
 const HOST_LABEL: &str = "hopmesh.host";
-/// The label of a replica that the Kubernetes Service of this name selects.
+/// The label of a replica that serves under this name. If any replica has it, the others are left out.
 pub(super) const ENDPOINT_LABEL: &str = "hopmesh.endpoint";
 
 /// The content of the zone at a name.
@@ -165,8 +165,8 @@ impl Authority {
             return Entry::Guest(first);
         }
         // The successor must have an instance, because any member can give a guest such a name.
-        let workload = name.as_str().rsplit_once('-').and_then(|(workload, _)| workload.parse().ok());
-        let service = workload.and_then(|workload| self.zone.services.get(&workload));
+        let set = name.as_str().rsplit_once('-').and_then(|(set, _)| set.parse().ok());
+        let service = set.and_then(|set| self.zone.services.get(&set));
         let mut healthy = service.into_iter().flat_map(ZoneService::healthy);
         let successor = healthy.find(|instance| instance.guest() == Some(name.as_str()));
         let guest = successor.and_then(|instance| self.zone.guest(name, Some(&instance.node_name)));
@@ -205,7 +205,7 @@ impl Authority {
     }
 }
 
-/// The healthy instances. If a Kubernetes Service has the name of a workload, it may select only some of the replicas.
+/// The healthy instances. The name of a set may lead to only some of its replicas.
 fn serving(service: &ZoneService) -> Vec<&Instance> {
     let has = |instance: &Instance, label: &str| instance.labels.contains_key(label);
     let is_selective = service.healthy().any(|instance| has(instance, ENDPOINT_LABEL));

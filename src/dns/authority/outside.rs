@@ -1,6 +1,6 @@
 //! Recognises names that look like those of other networks.
 //!
-//! Guests and workloads have the zone itself as their search domain. If `example.com` does not resolve for them, or has
+//! Guests have the zone itself as their search domain. If `example.com` does not resolve for them, or has
 //! no IPv6 address, they ask for `example.com.home.internal`. A member that calls its service or machine `com` must not
 //! receive these connections. Such a query looks like one for a full name, so these clients lack some full names:
 //!
@@ -49,7 +49,7 @@ impl Authority {
         let labels = self.relative(name).unwrap_or_default();
         let [below @ .., last] = &labels[..] else { return false };
         let last = last.as_str();
-        if below.is_empty() || is_etcd_peer(below) {
+        if below.is_empty() || is_private_replica(below) {
             return false;
         }
         let is_delegated = DELEGATED.contains(last);
@@ -58,14 +58,14 @@ impl Authority {
             return true;
         }
         let is_ordinal = matches!(below, [label] if label.parse::<u32>().is_ok());
-        if search == Search::First && !is_ordinal && (is_delegated || self.is_missing_pod(below, last)) {
+        if search == Search::First && !is_ordinal && (is_delegated || self.is_missing_replica(below, last)) {
             return true;
         }
         (is_delegated || LOCAL_WORDS.contains(&last)) && self.is_wildcard(below, last)
     }
 
-    /// Whether `parent` is a Kubernetes Service, which has no wildcard, and these labels name none of its pods.
-    fn is_missing_pod(&self, below: &[String], parent: &str) -> bool {
+    /// Whether `parent` leads to selected replicas, so that it has no wildcard, and these labels name none of them.
+    fn is_missing_replica(&self, below: &[String], parent: &str) -> bool {
         let service = parent.parse().ok().and_then(|name| self.zone.services.get(&name));
         let instances = || service.into_iter().flat_map(|service| &service.instances);
         instances().any(|instance| instance.labels.contains_key(ENDPOINT_LABEL))
@@ -93,8 +93,8 @@ pub fn is_answerable(relative: &str) -> bool {
     relative.rsplit_once('.').is_none_or(|(_, last)| last != SHORT_NAMES_LABEL)
 }
 
-/// Whether these labels are the guest of an etcd replica. Its cluster stores the name `db-etcd-0.MACHINE` for good,
+/// Whether these labels are a private replica. Its peers may store the name `REPLICA.MACHINE` for good,
 /// whatever the machine is called.
-pub(super) fn is_etcd_peer(labels: &[String]) -> bool {
-    matches!(labels, [guest] if guest.parse().is_ok_and(|guest| policy::is_etcd_member(&guest)))
+pub(super) fn is_private_replica(labels: &[String]) -> bool {
+    matches!(labels, [guest] if guest.parse().is_ok_and(|guest| policy::is_private_replica(&guest)))
 }

@@ -71,7 +71,7 @@ impl Server {
         if !is_supported(question) {
             return Step::Answer(Answer::empty(ResponseCode::Refused));
         }
-        if let Some(names) = self.forwarder.forwarding.cluster_names(source)
+        if let Some(names) = self.forwarder.forwarding.dns_view(source)
             && let Some(found) = names.find(question, self.domain.apex())
         {
             return found.into();

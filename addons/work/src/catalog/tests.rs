@@ -50,14 +50,14 @@ fn catalog(objects: &[(Key, Content)], pods: &[(Context, Exposure)]) -> Vec<Serv
 }
 
 /// The values of one type at a name, with the ports of servers.
-fn found(services: &[Service], name: &str, kind: ClusterRecordKind) -> Vec<String> {
+fn found(services: &[Service], name: &str, kind: ViewRecordKind) -> Vec<String> {
     let matching =
         records(services).into_iter().filter(|record| record.name == name && record.kind() == kind);
     matching.map(|it| if it.port == 0 { it.value } else { format!("{}:{}", it.value, it.port) }).collect()
 }
 
 fn addresses(services: &[Service], name: &str) -> Vec<String> {
-    found(services, &format!("{name}.svc.cluster.local"), ClusterRecordKind::Address)
+    found(services, &format!("{name}.svc.cluster.local"), ViewRecordKind::Address)
 }
 
 #[test]
@@ -81,10 +81,10 @@ fn a_headless_service_has_the_records_of_its_ready_pods() {
     assert_eq!(addresses(&services, "all.lab"), ["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
     assert_eq!(addresses(&services, "second.peers.lab"), ["10.0.0.2"]);
     assert_eq!(
-        found(&services, "_http._tcp.peers.lab.svc.cluster.local", ClusterRecordKind::Server),
+        found(&services, "_http._tcp.peers.lab.svc.cluster.local", ViewRecordKind::Server),
         ["second.peers.lab.svc.cluster.local:8080", "store-0.peers.lab.svc.cluster.local:8080"]
     );
-    let pointers = found(&services, "3.0.0.10.in-addr.arpa", ClusterRecordKind::Pointer);
+    let pointers = found(&services, "3.0.0.10.in-addr.arpa", ViewRecordKind::Pointer);
     assert_eq!(pointers, ["store-2.all.lab.svc.cluster.local"]);
 }
 

@@ -88,8 +88,8 @@ pub(crate) struct Placement {
     pub(crate) exit: NodeId,
     /// The approved routers of each subnet.
     pub(crate) routers: BTreeMap<ipnet::IpNet, Vec<NodeId>>,
-    /// Whether this node hosts a member of a workload's etcd, which needs a filter whatever the default is.
-    pub(crate) has_etcd: bool,
+    /// Whether this node hosts a private replica, which needs a filter whatever the default is.
+    pub(crate) has_private_replica: bool,
 }
 
 pub(super) struct Enforcement {

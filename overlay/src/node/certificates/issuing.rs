@@ -113,7 +113,7 @@ impl Context<'_> {
         let Some(ownership) = self.naming.ownership(name, self.members) else {
             return requester.services.contains(name);
         };
-        // Until a claim is attested, an earlier one may still arrive. An admin never attests the name of a workload, a
+        // Until a claim is attested, an earlier one may still arrive. An admin never attests a reserved name, a
         // name in a shard that it does not hold, anything while it is alone, or the claim of an ephemeral member.
         let is_settled = ownership.holder.basis() != registry::claim::OwnershipBasis::Claimed
             || ownership.hosts.is_some()

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A name in the access policy is different: every admin attests it, and only a delegation changes the attestation. The
-//! name of a workload is not attested, because it belongs to all hosts alike. Nor is the claim of an ephemeral member,
+//! name that a program has reserved is not attested, because it belongs to all hosts alike. Nor is the claim of an ephemeral member,
 //! whose names must be free when it has gone, even if no admin is online.
 //!
 //! There are no requests for attestations. An admin must never attest a name before a peer has the same records: a
@@ -108,7 +108,7 @@ impl Naming {
             let is_living = is_claimed && context.credentials(&node).is_some();
             let is_over = if self.services.reservations().in_rules.contains(&name) {
                 self.keeper(&name, context).is_none()
-            } else if self.workload(&name, context.members).is_some() {
+            } else if self.reserved(&name, context.members).is_some() {
                 true
             } else if is_living {
                 notified.contains(&name) && self.others_attest(&name, node, context)
@@ -220,7 +220,7 @@ impl Naming {
         if let Some(delegate) = delegates.min_by_key(|claims| Some(claims.node) != holder) {
             return Some(delegate.node);
         }
-        let holder = holder.filter(|_| self.workload(name, context.members).is_none())?;
+        let holder = holder.filter(|_| self.reserved(name, context.members).is_none())?;
         if context.members.is_ephemeral(&holder) {
             return None;
         }

@@ -140,9 +140,9 @@ impl Naming {
         guests.map(|(position, guest)| (*position, hosted(position, guest))).collect()
     }
 
-    /// Whether one of our guests is a member of a workload's etcd.
-    pub(crate) fn hosts_etcd(&self) -> bool {
-        self.hosting.own.values().any(|guest| policy::is_etcd_member(&guest.name))
+    /// Whether one of our guests is a private replica.
+    pub(crate) fn hosts_private_replica(&self) -> bool {
+        self.hosting.own.values().any(|guest| policy::is_private_replica(&guest.name))
     }
 
     pub(crate) fn guests(&self, members: &Members) -> Vec<ZoneGuest> {

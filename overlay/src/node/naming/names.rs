@@ -9,7 +9,7 @@ use crate::members::Members;
 use crate::node::CommandError;
 use crate::node::membership::is_promised;
 use crate::state::IssuedInvite;
-use registry::{Ownership, Reservations, WorkloadName};
+use registry::{Ownership, Reservations, ReservedName};
 use wire::{Name, NodeId};
 
 impl Naming {
@@ -25,9 +25,9 @@ impl Naming {
         self.services.ownership(name, |node| members.credentials(node))
     }
 
-    /// The workload that has this name.
-    pub(super) fn workload(&self, name: &Name, members: &Members) -> Option<&WorkloadName> {
-        self.services.workload(name, |node| members.credentials(node))
+    /// The reservation of this name for some hosts.
+    pub(super) fn reserved(&self, name: &Name, members: &Members) -> Option<&ReservedName> {
+        self.services.reserved(name, |node| members.credentials(node))
     }
 
     /// Replaces the reserved names. After a change, the reviews of names are due at once.
@@ -37,7 +37,7 @@ impl Naming {
         }
     }
 
-    /// The node that uses a name: as its own name or its former name, for a service, a guest or a workload, or because
+    /// The node that uses a name: as its own name or its former name, for a service, a guest or a reservation, or because
     /// the name is delegated to it.
     pub(crate) fn user_of_name(&self, name: &Name, members: &Members) -> Option<NodeId> {
         let delegated = || members.iter().find(|claims| claims.services.contains(name));
@@ -49,7 +49,7 @@ impl Naming {
             .or_else(former)
             .or_else(|| self.ownership(name, members).map(|ownership| ownership.holder.node))
             .or_else(|| delegated().map(|claims| claims.node))
-            .or_else(|| self.workload(name, members).map(|workload| workload.publisher))
+            .or_else(|| self.reserved(name, members).map(|reserved| reserved.publisher))
     }
 
     /// Fails if a name cannot be given to a node or a guest, because it is in use or an open invite

@@ -1,61 +1,62 @@
-//! Derives the reserved names from the access policy and the workloads, and passes them to naming.
+//! Derives the reserved names from the access policy and the requests of programs.
 
 use crate::node::NamingCommands;
 use crate::node::naming;
 use policy::dns::Entries;
 use policy::{Document, Grant, Table};
-use registry::{Reservations, WorkloadName};
+use registry::{Reservations, ReservedName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use wire::{Name, NodeId};
 
-/// One node's statement about a workload, or about a Service that selects workloads. The statement is
-/// unverified.
+/// One node's request to reserve a name for the nodes with the grant `host:NAME`. It counts only if its publisher has the
+/// grant `deploy:NAME`, or is such a host.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WorkloadHead {
+pub struct NameReservation {
     /// The name in DNS.
     pub name: Name,
-    /// Whether it is about a Service.
-    pub is_service: bool,
+    /// Whether it names a set of replicas, so that `NAME-0`, `NAME-1` and so on are reserved too. Otherwise, the hosts of
+    /// any name may publish under it.
+    pub has_replicas: bool,
     /// The node that has signed it.
     pub publisher: NodeId,
-    /// The head with the highest generation wins.
+    /// The request with the highest generation wins.
     pub generation: u64,
-    /// Whether it deletes the object.
+    /// Whether it ends the reservation.
     pub is_deleted: bool,
 }
 
 /// The inputs of the current reservations.
 #[derive(Default)]
-pub(crate) struct Workloads {
-    heads: Vec<WorkloadHead>,
-    /// `None` after a change of the heads.
+pub(crate) struct Inputs {
+    requests: Vec<NameReservation>,
+    /// `None` after a change of the requests.
     table: Option<Arc<Table>>,
     dns: Arc<Entries>,
 }
 
 impl NamingCommands<'_> {
-    /// Replaces the heads of all nodes. Only machines that may host a workload count in its names.
-    pub fn handle_workloads(&mut self, heads: Vec<WorkloadHead>) {
-        if heads != self.node.naming.workloads.heads {
-            self.node.naming.workloads = Workloads { heads, ..Workloads::default() };
-            self.node.access.handle_workload();
+    /// Replaces the requests of all nodes for reserved names.
+    pub fn handle_reserved_names(&mut self, requests: Vec<NameReservation>) {
+        if requests != self.node.naming.reserved.requests {
+            self.node.naming.reserved = Inputs { requests, ..Inputs::default() };
+            self.node.access.require_table();
             self.node.access.outdate_inventory();
         }
     }
 
-    /// Replaces the hosts of workloads that no longer renew their lease. The instances on their guests count as
+    /// Replaces the nodes that no longer renew the lease of their guests. The instances on their guests count as
     /// unhealthy, long before they expire.
     pub fn handle_silent_hosts(&mut self, hosts: BTreeSet<NodeId>) {
         self.node.naming.handle_silent_hosts(hosts);
     }
 
-    /// Updates the reservations if grants, heads or DNS entries have changed.
+    /// Updates the reservations if grants, requests or DNS entries have changed.
     pub(crate) fn reserve_names(&mut self) {
         let Some(table) = self.node.access.table() else { return };
         let dns = &self.node.access.policy().dns;
         let has_same_dns =
-            Arc::ptr_eq(&std::mem::replace(&mut self.node.naming.workloads.dns, dns.clone()), dns);
+            Arc::ptr_eq(&std::mem::replace(&mut self.node.naming.reserved.dns, dns.clone()), dns);
         let has_same_grants = self
             .node
             .naming
@@ -68,9 +69,9 @@ impl NamingCommands<'_> {
         }
         let document = &self.node.access.policy().document;
         let in_rules = document.services().cloned().chain(dns.alias_targets()).collect();
-        let mut workloads = workload_names(&self.node.naming.workloads.heads, table, &in_rules);
+        let mut for_hosts = reserved_names(&self.node.naming.reserved.requests, table, &in_rules);
         for name in dns.reserved_names() {
-            workloads.entry(name).or_insert_with(name_of_record);
+            for_hosts.entry(name).or_insert_with(name_of_record);
         }
         let lacks_policy = **document == Document::default();
         let context = naming::Context::new(
@@ -82,13 +83,13 @@ impl NamingCommands<'_> {
         let alias_targets = dns.alias_targets().collect();
         self.node
             .naming
-            .handle_reservations(Reservations { in_rules, alias_targets, lacks_policy, workloads }, context);
+            .handle_reservations(Reservations { in_rules, alias_targets, lacks_policy, for_hosts }, context);
     }
 }
 
-/// The name of a DNS record is like that of a workload that no machine may host. An attested owner keeps its name.
-fn name_of_record() -> WorkloadName {
-    WorkloadName {
+/// The name of a DNS record is reserved for no host at all. An attested owner keeps its name.
+fn name_of_record() -> ReservedName {
+    ReservedName {
         publisher: NodeId([0; 32]),
         is_deployed: false,
         has_replicas: false,
@@ -96,7 +97,7 @@ fn name_of_record() -> WorkloadName {
     }
 }
 
-/// The grants for workloads, of the nodes that have any.
+/// The grants `deploy` and `host`, of the nodes that have any.
 struct Grants(BTreeMap<NodeId, Vec<Grant>>);
 
 impl Grants {
@@ -108,55 +109,67 @@ impl Grants {
         Self(all.filter(|(_, grants)| !grants.is_empty()).collect())
     }
 
-    fn may_deploy(&self, node: &NodeId, head: &WorkloadHead) -> bool {
-        self.0.get(node).into_iter().flatten().any(|grant| grant.allows("deploy", head.name.as_str(), None))
+    fn may_deploy(&self, node: &NodeId, request: &NameReservation) -> bool {
+        self.0
+            .get(node)
+            .into_iter()
+            .flatten()
+            .any(|grant| grant.allows("deploy", request.name.as_str(), None))
     }
 
-    /// No record says which workloads a Service selects, so the hosts of any workload count.
-    fn may_host(&self, node: &NodeId, head: &WorkloadHead) -> bool {
+    /// A name without replicas of its own can lead to those of any set, so every host counts.
+    fn may_host(&self, node: &NodeId, request: &NameReservation) -> bool {
         self.0.get(node).into_iter().flatten().any(|grant| {
-            let name = if head.is_service { &grant.pattern } else { head.name.as_str() };
+            let name = if request.has_replicas { request.name.as_str() } else { &grant.pattern };
             grant.allows("host", name, None)
         })
     }
 }
 
-/// A name in the rules stays reserved after the deletion of its workload.
-fn workload_names(
-    heads: &[WorkloadHead],
+/// A name in the rules stays reserved after the end of its reservation.
+fn reserved_names(
+    requests: &[NameReservation],
     table: &Table,
     in_rules: &BTreeSet<Name>,
-) -> BTreeMap<Name, WorkloadName> {
+) -> BTreeMap<Name, ReservedName> {
     let mut names = BTreeMap::new();
-    if heads.is_empty() {
+    if requests.is_empty() {
         return names;
     }
     let grants = Grants::new(table);
     let (deployed, mut reported): (Vec<_>, Vec<_>) =
-        heads.iter().partition(|head| grants.may_deploy(&head.publisher, head));
-    // Hosts report the workloads whose deployers are gone.
-    reported.retain(|head| !head.is_deleted && grants.may_host(&head.publisher, head));
+        requests.iter().partition(|request| grants.may_deploy(&request.publisher, request));
+    // Hosts repeat the requests whose deployers are gone.
+    reported.retain(|request| !request.is_deleted && grants.may_host(&request.publisher, request));
     // Later entries replace earlier ones.
-    let reported = latest(reported).into_iter().map(|head| (head, false));
-    let all = reported.chain(latest(deployed).into_iter().map(|head| (head, true)));
-    for (head, is_deployed) in all.filter(|(head, _)| !head.is_deleted || in_rules.contains(&head.name)) {
-        let hosts = grants.0.keys().filter(|node| grants.may_host(node, head)).copied().collect();
-        let name =
-            WorkloadName { publisher: head.publisher, is_deployed, has_replicas: !head.is_service, hosts };
-        if let (false, Ok(etcd)) = (head.is_service, format!("{}-etcd", head.name).parse()) {
-            names.insert(etcd, name.clone());
+    let reported = latest(reported).into_iter().map(|request| (request, false));
+    let all = reported.chain(latest(deployed).into_iter().map(|request| (request, true)));
+    for (request, is_deployed) in
+        all.filter(|(request, _)| !request.is_deleted || in_rules.contains(&request.name))
+    {
+        let hosts = grants.0.keys().filter(|node| grants.may_host(node, request)).copied().collect();
+        let name = ReservedName {
+            publisher: request.publisher,
+            is_deployed,
+            has_replicas: request.has_replicas,
+            hosts,
+        };
+        if request.has_replicas
+            && let Some(private) = policy::private_set(&request.name)
+        {
+            names.insert(private, name.clone());
         }
-        names.insert(head.name.clone(), name);
+        names.insert(request.name.clone(), name);
     }
     names
 }
 
-/// The latest head of each object: deletions first, then Services, then workloads.
-fn latest(mut heads: Vec<&WorkloadHead>) -> Vec<&WorkloadHead> {
-    heads.sort_by_key(|head| {
-        std::cmp::Reverse((&head.name, head.is_service, head.generation, head.is_deleted))
+/// The latest request for each name: deletions first, and sets of replicas last.
+fn latest(mut requests: Vec<&NameReservation>) -> Vec<&NameReservation> {
+    requests.sort_by_key(|request| {
+        std::cmp::Reverse((&request.name, !request.has_replicas, request.generation, request.is_deleted))
     });
-    heads.dedup_by_key(|head| (&head.name, head.is_service));
-    heads.sort_by_key(|head| (!head.is_deleted, !head.is_service));
-    heads
+    requests.dedup_by_key(|request| (&request.name, !request.has_replicas));
+    requests.sort_by_key(|request| (!request.is_deleted, request.has_replicas));
+    requests
 }

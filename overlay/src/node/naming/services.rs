@@ -34,11 +34,11 @@ pub enum PublishError {
     /// The name belongs to a guest.
     #[error("{0} is the name of a WireGuard guest in this network: choose another name for the service")]
     GuestName(Name),
-    /// The name belongs to a DNS record or its target, or to a workload that this node may not host.
+    /// The name belongs to a DNS record or its target, or is reserved for other hosts.
     #[error(
         "{0} is the name of a DNS record, of its target, or of a workload that this machine may not host: choose another name for the service, or ask an admin to delegate it"
     )]
-    WorkloadName(Name),
+    ReservedName(Name),
     /// A public member cannot own a name.
     #[error("a machine that joined with the public link can only publish shared services, and {0} is none")]
     NotShared(Name),
@@ -109,7 +109,7 @@ impl Naming {
                 PublishError::Taken { .. }
                 | PublishError::NodeName(_)
                 | PublishError::GuestName(_)
-                | PublishError::WorkloadName(_)
+                | PublishError::ReservedName(_)
                 | PublishError::NotShared(_),
             ) => {}
             Err(error) => return Err(error),
@@ -211,7 +211,7 @@ impl Naming {
             return Err(PublishError::TooMany);
         }
         if self.services.excludes(name, &own, |node| context.credentials(node)) {
-            return Err(PublishError::WorkloadName(name.clone()));
+            return Err(PublishError::ReservedName(name.clone()));
         }
         if self.ownership(name, context.members).is_some_and(|ownership| ownership.is_guest) {
             return Err(PublishError::GuestName(name.clone()));

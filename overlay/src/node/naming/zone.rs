@@ -99,7 +99,7 @@ impl Naming {
         zone.known = known;
         zone.ipv4_only = ipv4_only(context);
         zone.former_names = former_names(context.members, unix_s);
-        zone.former_names.retain(|name, _| self.workload(name, context.members).is_none());
+        zone.former_names.retain(|name, _| self.reserved(name, context.members).is_none());
         zone.serial = self.zone.current.serial;
         if zone != *self.zone.current {
             zone.serial = zone.serial.wrapping_add(1);

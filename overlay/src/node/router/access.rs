@@ -58,9 +58,9 @@ impl Node {
     /// Adds the filters to a new snapshot.
     pub(in crate::node) fn add_filters(&mut self, tables: &mut Tables) {
         let own = self.identity.node();
-        let has_etcd = self.naming.hosts_etcd();
-        if has_etcd {
-            self.access.handle_workload();
+        let has_private_replica = self.naming.hosts_private_replica();
+        if has_private_replica {
+            self.access.require_table();
         }
         if self.access.needs_inventory() {
             let mut inventory = self.access().inventory();
@@ -70,8 +70,10 @@ impl Node {
             document.services().chain(all).for_each(|name| add_service(&mut inventory, zone, name));
             let exit = self.naming().exit().map_or(own, |exit| exit.node);
             let routers = self.members().routers();
-            self.access
-                .handle_inventory(Placement { inventory, own, exit, routers, has_etcd }, &mut self.random);
+            self.access.handle_inventory(
+                Placement { inventory, own, exit, routers, has_private_replica },
+                &mut self.random,
+            );
             self.naming_mut().reserve_names();
         }
         let peers = &self.transport.peers;

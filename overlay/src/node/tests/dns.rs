@@ -95,7 +95,7 @@ fn records_and_services_do_not_take_each_others_names() {
     add(&mut lab, 0, "_acme-challenge.b", "x").unwrap();
     add(&mut lab, 0, "web", "x").unwrap();
     add(&mut lab, 0, "web", "y").unwrap();
-    assert_eq!(publish(&mut lab, 1, web()), Err(PublishError::WorkloadName(name("web"))));
+    assert_eq!(publish(&mut lab, 1, web()), Err(PublishError::ReservedName(name("web"))));
     let joiner = lab.enrol("web");
     assert_eq!(lab.machines[joiner].node.claims().name, name("web-2"));
 
@@ -156,7 +156,7 @@ fn only_an_admin_gives_the_target_of_an_alias_an_owner() {
     publish(&mut lab, 1, web()).unwrap();
     heal(&mut lab);
     assert_eq!(publishers(&lab), [""; 0]);
-    assert_eq!(publish(&mut lab, 2, web()), Err(PublishError::WorkloadName(name("web"))));
+    assert_eq!(publish(&mut lab, 2, web()), Err(PublishError::ReservedName(name("web"))));
 
     lab.command(0, |node, now| node.delegate("b", vec![name("web")], now)).unwrap();
     lab.run(SETTLE);

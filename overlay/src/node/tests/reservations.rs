@@ -4,7 +4,7 @@ use super::guest::request;
 use super::lab::{Lab, packet};
 use super::rotation::{replacing, rotate};
 use super::service::{name, publish, seen, web};
-use crate::{CommandError, PublishError, PublishedService, Sharing, WorkloadHead};
+use crate::{CommandError, NameReservation, PublishError, PublishedService, Sharing};
 use std::time::Duration;
 
 /// Enough for every admin to attest a name.
@@ -16,19 +16,19 @@ fn shared() -> PublishedService {
     PublishedService { sharing: Sharing::Members, ..web() }
 }
 
-fn head(lab: &Lab, publisher: usize, generation: u64, is_deleted: bool) -> WorkloadHead {
-    WorkloadHead {
+fn head(lab: &Lab, publisher: usize, generation: u64, is_deleted: bool) -> NameReservation {
+    NameReservation {
         name: name("web"),
-        is_service: false,
+        has_replicas: true,
         publisher: lab.id(publisher),
         generation,
         is_deleted,
     }
 }
 
-fn show(lab: &mut Lab, machines: &[usize], heads: &[WorkloadHead]) {
+fn show(lab: &mut Lab, machines: &[usize], heads: &[NameReservation]) {
     for at in machines {
-        lab.command(*at, |node, _| node.naming_mut().handle_workloads(heads.to_vec()));
+        lab.command(*at, |node, _| node.naming_mut().handle_reserved_names(heads.to_vec()));
     }
     lab.run(SETTLE);
 }
@@ -97,7 +97,7 @@ fn only_hosts_can_publish_under_the_names_of_a_workload() {
     let zone = lab.machines[3].node.naming().zone();
     assert!(zone.guests.is_empty() && zone.services[&name("bait")].instances[0].labels.is_empty());
     assert_eq!(seen(&lab, 3), None, "the name is reserved while no replica runs");
-    assert_eq!(publish(&mut lab, 3, web()), Err(PublishError::WorkloadName(name("web"))));
+    assert_eq!(publish(&mut lab, 3, web()), Err(PublishError::ReservedName(name("web"))));
     let renamed = lab.command(0, |node, now| node.rename(Some("d"), name("web-1"), now));
     assert_eq!(renamed, Err(CommandError::NameTaken(name("web-1"))));
     publish(&mut lab, 1, shared()).unwrap();
@@ -118,7 +118,7 @@ fn the_host_of_another_workload_takes_no_name_of_a_replica() {
     let mut heads = vec![head(&lab, 0, 1, false)];
     for (guest, key) in [("web-0", 5), ("web-etcd-0", 6)] {
         lab.command(1, |node, now| node.naming_mut().add_guest(request(guest, key, None), now)).unwrap();
-        heads.push(WorkloadHead { name: name(guest), is_service: true, ..head(&lab, 1, 1, false) });
+        heads.push(NameReservation { name: name(guest), has_replicas: false, ..head(&lab, 1, 1, false) });
     }
     show(&mut lab, &[0], &heads);
     assert_eq!(lab.machines[0].node.naming().guests().len(), 2);

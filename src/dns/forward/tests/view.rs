@@ -5,20 +5,20 @@ use hickory_proto::rr::RecordType;
 
 use super::entries::{answer_next, outcome};
 use super::*;
-use crate::dns::ClusterData;
+use crate::dns::ViewData;
 
 #[test]
 fn only_replicas_resolve_the_names_of_the_cluster() {
     let upstream = upstream();
     let (_dns, server, forwarding) = server(&[&upstream], PATIENCE);
-    let mut names = ClusterNames::default();
-    let address = ClusterData::Address("240.0.0.1".parse().unwrap());
+    let mut names = DnsView::default();
+    let address = ViewData::Address("240.0.0.1".parse().unwrap());
     names.add("db.lab.svc.cluster.local", &address).unwrap();
     names.add("my-db.lab.svc.cluster.local", &address).unwrap();
-    names.add("pay.lab.svc.cluster.local", &ClusterData::Alias("example.org".into())).unwrap();
-    names.add("dns-version.cluster.local", &ClusterData::Text("1.1.0".into())).unwrap();
+    names.add("pay.lab.svc.cluster.local", &ViewData::Alias("example.org".into())).unwrap();
+    names.add("dns-version.cluster.local", &ViewData::Text("1.1.0".into())).unwrap();
     assert_eq!(names.add("nas.home.internal", &address), None, "a program must not redirect other names");
-    forwarding.set_cluster_names(names);
+    forwarding.set_dns_view(names);
     let guest = client(GUEST, server);
     let ask = |name: &str| {
         guest.send(&question(1, name)).unwrap();
@@ -40,8 +40,8 @@ fn only_replicas_resolve_the_names_of_the_cluster() {
 
 #[test]
 fn the_search_for_an_ipv6_address_of_a_service_finds_none_in_the_mesh() {
-    let mut names = ClusterNames::default();
-    names.add("db.default.svc.cluster.local", &ClusterData::Address("240.0.0.1".parse().unwrap())).unwrap();
+    let mut names = DnsView::with_search_domain("default.svc.cluster.local").unwrap();
+    names.add("db.default.svc.cluster.local", &ViewData::Address("240.0.0.1".parse().unwrap())).unwrap();
     let is_hidden = |name: &str, wanted| {
         let question = Query::query(format!("{name}.home.internal.").parse().unwrap(), wanted);
         names.find(&question, &"home.internal.".parse().unwrap()).is_some()
