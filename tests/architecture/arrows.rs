@@ -34,6 +34,7 @@ const fn above(name: &'static str, folder: &'static str, may: &'static [&'static
 /// All crates of the workspace. Add new crates here first.
 pub(crate) const CRATES: &[Crate] = &[
     below("hopmesh-wire", "wire", &[]),
+    below("hopmesh-dht", "dht", &["hopmesh-wire"]),
     below("hopmesh-nat", "nat", &["hopmesh-wire"]),
     below("hopmesh-routing", "routing", &["hopmesh-wire"]),
     below("hopmesh-registry", "registry", &["hopmesh-wire"]),
@@ -59,6 +60,7 @@ pub(crate) const CRATES: &[Crate] = &[
         &[
             "hopmesh",
             "hopmesh-config",
+            "hopmesh-dht",
             "hopmesh-hub-broker",
             "hopmesh-hub-engine",
             "hopmesh-hub-switch",
@@ -68,7 +70,6 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-policy",
             "hopmesh-registry",
             "hopmesh-share",
-            "hopmesh-share-dht",
             "hopmesh-share-https",
             "hopmesh-wire",
             "hopmesh-work-kube",
@@ -196,19 +197,11 @@ pub(crate) const CRATES: &[Crate] = &[
         &["hopmesh-api", "hopmesh-sdk", "hopmesh-nsm-helper", "hopmesh-work-model", "hopmesh-work-runtime"],
     ),
     below("hopmesh-work-sim", "addons/work/sim", &["hopmesh-work-placement"]),
-    below("hopmesh-share-dht", "addons/share/dht", &["hopmesh-wire"]),
     above("hopmesh-share-https", "addons/share/https", &["hopmesh-sdk"]),
     above(
         "hopmesh-share",
         "addons/share",
-        &[
-            "hopmesh-api",
-            "hopmesh-nat",
-            "hopmesh-sdk",
-            "hopmesh-share-dht",
-            "hopmesh-share-https",
-            "hopmesh-wire",
-        ],
+        &["hopmesh-api", "hopmesh-dht", "hopmesh-nat", "hopmesh-sdk", "hopmesh-share-https", "hopmesh-wire"],
     ),
     above("hopmesh-hostile", "netns-tests/hostile", &["hopmesh-overlay", "hopmesh-wire"]),
     above(

@@ -5,10 +5,10 @@
 mod find;
 mod known;
 
+use dht::limits::{ENTRY_LIFETIME, NAME_BYTES_MAX, REPUBLISH};
+use dht::{Entry, Topic};
 use sdk::{Invite, InviteRole, unix_time};
 use serde::{Deserialize, Serialize};
-use share_dht::limits::{ENTRY_LIFETIME, NAME_BYTES_MAX, REPUBLISH};
-use share_dht::{Entry, Topic};
 use tokio::time::{sleep, timeout};
 
 use crate::agent::Agent;

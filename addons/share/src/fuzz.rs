@@ -37,7 +37,7 @@ pub fn input(bytes: &[u8]) -> bool {
 fn datagram(bytes: &[u8]) -> bool {
     let Some((message, payload)) = Message::decode(bytes) else { return false };
     assert_eq!(message.encode(payload), bytes, "a message must have one encoding");
-    assert!(!share_dht::is_krpc(bytes), "a message must not look like KRPC");
+    assert!(!dht::is_krpc(bytes), "a message must not look like KRPC");
     // A gateway relays messages inside messages.
     datagram(payload);
     true

@@ -8,9 +8,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use dht::{Client, Event, Operation, Output};
 use futures_util::future::join_all;
 use quinn::{Endpoint, EndpointConfig, TokioRuntime};
-use share_dht::{Client, Event, Operation, Output};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_local;
 use tokio::time::{sleep_until, timeout};
@@ -59,13 +59,13 @@ impl Network {
 pub(crate) struct Bootstrap {
     /// DHT nodes to contact first [default: BitTorrent's well-known nodes]
     #[arg(long = "bootstrap", env = "HOPMESH_BOOTSTRAP", value_name = "HOST:PORT", value_delimiter = ',')]
-    #[arg(default_values = share_dht::ROUTERS, hide_default_value = true, value_parser = host_and_port)]
+    #[arg(default_values = dht::ROUTERS, hide_default_value = true, value_parser = host_and_port)]
     hosts: Vec<String>,
 }
 
 impl Bootstrap {
     pub(crate) fn is_default(&self) -> bool {
-        self.hosts == share_dht::ROUTERS
+        self.hosts == dht::ROUTERS
     }
 }
 
@@ -163,8 +163,8 @@ impl Drop for Events {
 }
 
 /// The place in the DHT where visitors leave their addresses for an owner.
-pub(crate) fn mailbox(id: &RendezvousId) -> share_dht::Id {
-    share_dht::Id::of(&[b"hopshare1 mailbox", id])
+pub(crate) fn mailbox(id: &RendezvousId) -> dht::Id {
+    dht::Id::of(&[b"hopshare1 mailbox", id])
 }
 
 /// The addresses that the DHT can use.

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Instant;
 
+use dht::{Event, Item};
 use sdk::unix_time;
-use share_dht::{Event, Item};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until};
@@ -41,7 +41,7 @@ pub(crate) async fn publish(agent: &Agent, shared: &Shared) -> ! {
         let put = async {
             let is_stored = dht.write(|client| client.put(item)).await;
             shared.has_tried_dht.set(true);
-            sleep(if is_stored { share_dht::limits::REPUBLISH } else { DHT_RETRY }).await;
+            sleep(if is_stored { dht::limits::REPUBLISH } else { DHT_RETRY }).await;
         };
         tokio::select! {
             () = put => {}

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Instant;
 
+use dht::Event;
 use futures_util::future::LocalBoxFuture;
-use share_dht::Event;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep_until;
 

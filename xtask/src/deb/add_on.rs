@@ -86,7 +86,7 @@ pub(super) const ADD_ONS: &[Package] = &[
         // Only links for browsers need it, to verify a gateway.
         recommends: &["ca-certificates"],
         scripts: &[("postrm", include_str!("../../../packaging/deb/add-on/share.postrm"))],
-        docs: &["README.md", "PROTOCOL.md", "dht/README.md"],
+        docs: &["README.md", "PROTOCOL.md"],
         description: &[
             "links to single services of a Hopmesh network",
             "Shares one service with people outside the network, opens such links, and",

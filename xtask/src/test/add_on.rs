@@ -37,7 +37,7 @@ pub(super) const ALL: &[AddOn] = &[
         // Pebble is an ACME server for tests. The package `certbot` would also start a timer.
         packages: Packages { installed: &["pebble", "python3-certbot"], downloaded: &[] },
         tools: &[],
-        sources: &["nat/src/"],
+        sources: &["dht/src/", "nat/src/"],
     },
     AddOn {
         name: "work",

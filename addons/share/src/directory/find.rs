@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
+use dht::{Entries, Entry, Event, Topic};
 use futures_util::{StreamExt, stream};
 use sdk::{Options, print_line, printable, unix_time};
 use serde_json::{Value, json};
-use share_dht::{Entries, Entry, Event, Topic};
 use tokio::time::timeout;
 
 use super::known::{Known, Trust, fingerprint};
@@ -74,7 +74,7 @@ impl FindCommand {
             let named = found.iter().flat_map(|entry| ipv4(entry.link.location.nodes.clone()));
             // Nodes that have answered come last, so that entries cannot displace them.
             let answered = network.dht.with(|client| client.nodes()).into_iter().take(KNOWN_NODES_MAX / 2);
-            let named = named.filter(|node| share_dht::is_public(*node));
+            let named = named.filter(|node| dht::is_public(*node));
             named.chain(answered).for_each(|node| known.learn(node));
         });
         if let Some(key) = &self.join {

@@ -86,7 +86,7 @@ impl Socket {
             let _no_reader = self.messages.send((from, message, Bytes::copy_from_slice(payload)));
             return None;
         }
-        if let (SocketAddr::V4(from), true) = (from, share_dht::is_krpc(datagram)) {
+        if let (SocketAddr::V4(from), true) = (from, dht::is_krpc(datagram)) {
             self.krpc.try_reserve().ok()?.send((from, datagram.to_vec()));
             return None;
         }

@@ -1,12 +1,12 @@
-//! Fuzzes bencode, and the DHT client of shares with the responses of lying nodes.
+//! Fuzzes bencode, and the DHT client with the responses of lying nodes.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use dht::{Client, Entries, Entry, Event, Id, Item, Output, Topic, is_krpc, is_public};
 use ed25519_dalek::{Signer, SigningKey};
-use share_dht::{Client, Entries, Entry, Event, Id, Item, Output, Topic, is_krpc, is_public};
 use wire::bencode::{Value, Writer};
 
 use crate::corpus::Seed;
