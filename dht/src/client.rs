@@ -4,12 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 use std::time::Instant;
 
+use rand_chacha::rand_core::Rng;
+
+use crate::collect::{Peers, Refresh, Versions};
 use crate::mailbox::{self, Watch};
 use crate::node::admit;
 use crate::rpc::{Context, Reply, Rpc, Task};
 use crate::search::Search;
 use crate::store::{Content, Fetch, Store};
 use crate::{Id, Item, Topic};
+
+/// How many queries a client spends on a lookup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effort {
+    /// Hundreds, along so many disjoint paths that one honest bootstrap node is enough.
+    Thorough,
+    /// Dozens, for a client that polls. Once it knows enough other nodes, its lookups start there.
+    Light,
+}
 
 /// Identifies an operation of one client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,8 +48,10 @@ pub enum Output {
 /// A result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A verified item, with a higher sequence than earlier ones of its key.
+    /// A verified item. Except for [`Client::get_versions`], its sequence is higher than earlier ones of its key.
     Item(Item),
+    /// A node claims that these addresses were announced. An operation yields each address once.
+    Peers(Vec<SocketAddrV4>),
     /// A node claims that a visitor at this address has announced itself. Limit the traffic that you send
     /// there.
     Visitor(SocketAddrV4),
@@ -58,10 +72,16 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client. The seed must be secret, because transaction IDs derive from it.
+    /// Creates a [thorough](Effort::Thorough) client. The seed must be secret, because transaction IDs derive from it.
     #[must_use]
     pub fn new(seed: [u8; 32]) -> Self {
-        Self { rpc: Rpc::new(seed), tasks: BTreeMap::new(), ready: BTreeSet::new(), operations: 0 }
+        Self::with_effort(seed, Effort::Thorough)
+    }
+
+    /// Like [`Client::new`], with a choice of the effort.
+    #[must_use]
+    pub fn with_effort(seed: [u8; 32], effort: Effort) -> Self {
+        Self { rpc: Rpc::new(seed, effort), tasks: BTreeMap::new(), ready: BTreeSet::new(), operations: 0 }
     }
 
     /// Adds bootstrap nodes. At least one must be honest.
@@ -87,14 +107,37 @@ impl Client {
         self.rpc.table.reflexive
     }
 
+    /// Checks which of the [known nodes](Client::nodes) still answer, and looks for further ones.
+    pub fn refresh(&mut self) -> Operation {
+        let mut target = Id([0; 20]);
+        self.rpc.random.fill_bytes(&mut target.0);
+        self.start(Refresh::new(target, self.nodes()))
+    }
+
     /// Reads an item. Yields [`Event::Item`] for each higher sequence.
     pub fn get(&mut self, key: &[u8; 32], salt: &[u8]) -> Operation {
         self.start(Fetch::new(Id::of(&[key, salt]), salt))
     }
 
+    /// Reads an item without a salt whose key has several writers. Yields [`Event::Item`] for each different version.
+    pub fn get_versions(&mut self, key: &[u8; 32]) -> Operation {
+        self.start(Versions::new(key))
+    }
+
     /// Stores an item. Repeat it every [`REPUBLISH`](crate::limits::REPUBLISH).
     pub fn put(&mut self, item: Item) -> Operation {
         self.start(Store::new(Content::Item(item.into())))
+    }
+
+    /// Announces our IP address with this port under an infohash (BEP 5).
+    pub fn announce_peer(&mut self, infohash: Id, port: u16) -> Operation {
+        let ports = [(infohash, vec![Some(port)])].into();
+        self.start(Store::new(Content::Announcements { base: infohash, ports, closest: None }))
+    }
+
+    /// Reads the announcements under an infohash (BEP 5). Yields [`Event::Peers`].
+    pub fn get_peers(&mut self, infohash: Id) -> Operation {
+        self.start(Peers::new(infohash))
     }
 
     /// Announces our address in a mailbox.

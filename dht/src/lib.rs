@@ -4,6 +4,7 @@
 //! operation starts. `README.md` describes the formats and their limits.
 
 mod client;
+mod collect;
 mod krpc;
 pub mod limits;
 mod lookup;
@@ -16,7 +17,7 @@ mod store;
 mod tests;
 mod topic;
 
-pub use client::{Client, Event, Operation, Output};
+pub use client::{Client, Effort, Event, Operation, Output};
 pub use krpc::{Item, is_krpc};
 pub use node::{Id, is_public};
 pub use topic::{Entries, Entry, Topic};

@@ -48,6 +48,18 @@ pub(crate) const CANDIDATES_MAX: usize = 20;
 /// The closest candidates that a path queries at its end: the bucket size of BEP 5.
 pub(crate) const NEIGHBOURS: usize = 8;
 
+/// Paths of a light lookup, as many as Kademlia has queries in flight.
+pub(crate) const LIGHT_PATHS: usize = 3;
+/// Replaces [`NEIGHBOURS`] in a light lookup, whose few paths would find too few replicas. Older versions of Hopmesh
+/// read and write at as many.
+pub(crate) const LIGHT_NEIGHBOURS: usize = 20;
+/// With this many known nodes, light lookups start at them. Public bootstrap nodes could not serve every poll.
+pub(crate) const LIGHT_KNOWN_MIN: usize = 8;
+/// Versions of an item that one read yields. A writer must not be able to hide another's version among many.
+pub(crate) const VERSIONS_MAX: usize = 8;
+/// Addresses that one read of an infohash yields. Anyone can announce any number.
+pub(crate) const COLLECTED_PEERS_MAX: usize = 64;
+
 /// Nodes that the owner of a mailbox polls in turn, so that each gets a query every few seconds.
 pub(crate) const MAILBOX_NODES: usize = 6;
 /// Nodes at which a visitor announces itself. This exceeds [`MAILBOX_NODES`], because the two sides see

@@ -10,8 +10,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 
+use crate::Effort;
 use crate::krpc::Query;
-use crate::limits::{CANDIDATES_MAX, HOPS_MAX, NEIGHBOURS};
+use crate::limits::{CANDIDATES_MAX, HOPS_MAX, LIGHT_NEIGHBOURS, LIGHT_PATHS, NEIGHBOURS};
 use crate::node::{Rank, subnet};
 use crate::rpc::{Context, Outcome, Reply};
 
@@ -50,12 +51,18 @@ impl Lookup {
     }
 
     pub(crate) fn start(&mut self, context: &mut Context) {
-        if self.roots.is_empty() {
-            self.roots = context.rpc.table.roots(&mut context.rpc.random);
-            for root in self.roots.clone().into_iter().cycle().take(context.rpc.paths) {
-                self.paths.push(Path { hops: vec![root], ..Path::default() });
-                self.send(root, context);
-            }
+        if !self.roots.is_empty() {
+            return;
+        }
+
+        self.roots = context.rpc.table.roots(context.rpc.effort, &mut context.rpc.random);
+        let paths = match context.rpc.effort {
+            Effort::Thorough => context.rpc.paths,
+            Effort::Light => LIGHT_PATHS.max(self.roots.len()),
+        };
+        for root in self.roots.clone().into_iter().cycle().take(paths) {
+            self.paths.push(Path { hops: vec![root], ..Path::default() });
+            self.send(root, context);
         }
     }
 
@@ -119,17 +126,23 @@ impl Lookup {
             path.hops.push(*node);
             return self.send(*node, context);
         }
+
+        let neighbours = match context.rpc.effort {
+            Effort::Thorough => NEIGHBOURS,
+            Effort::Light => LIGHT_NEIGHBOURS,
+        };
         let candidates = path.candidates.iter().map(|(_, node)| *node);
         let usable = candidates
             .filter(|node| !matches!(self.nodes.get(node), Some(Progress::Slow | Progress::Failed)));
-        let ends: Vec<_> = usable.take(NEIGHBOURS).chain(path.best.map(|(_, node)| node)).collect();
+        let ends: Vec<_> = usable.take(neighbours).chain(path.best.map(|(_, node)| node)).collect();
         for node in ends {
             self.ends.insert(node);
             self.send(node, context);
         }
     }
 
-    fn send(&mut self, node: SocketAddrV4, context: &mut Context) {
+    /// Queries a node, unless this lookup has done so before.
+    pub(crate) fn send(&mut self, node: SocketAddrV4, context: &mut Context) {
         self.nodes.entry(node).or_insert_with(|| {
             context.send(node, self.query.clone());
             Progress::Queried

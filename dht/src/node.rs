@@ -7,7 +7,8 @@ use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::Rng;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
 
-use crate::limits::{KNOWN_NODES_MAX, ROOTS_BOOTSTRAP, ROOTS_LEARNED, VOTERS};
+use crate::Effort;
+use crate::limits::{KNOWN_NODES_MAX, LIGHT_KNOWN_MIN, LIGHT_PATHS, ROOTS_BOOTSTRAP, ROOTS_LEARNED, VOTERS};
 
 /// A node ID, an infohash or the target of an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -101,16 +102,19 @@ impl Table {
         self.bootstrap.truncate(KNOWN_NODES_MAX);
     }
 
-    pub(crate) fn roots(&self, random: &mut ChaCha12Rng) -> Vec<SocketAddrV4> {
+    pub(crate) fn roots(&self, effort: Effort, random: &mut ChaCha12Rng) -> Vec<SocketAddrV4> {
+        if effort == Effort::Light && self.alive.len() >= LIGHT_KNOWN_MIN {
+            return sample(self.alive.clone(), LIGHT_PATHS, random);
+        }
+
         let mut roots = Vec::new();
         let answering = self.bootstrap.iter().filter(|node| self.alive.contains(node)).count();
         let missing = ROOTS_LEARNED.saturating_sub(answering);
         for (nodes, count) in
             [(&self.bootstrap, ROOTS_BOOTSTRAP), (&self.alive, missing), (&self.hints, missing)]
         {
-            let mut nodes: Vec<_> = nodes.iter().copied().filter(|node| !roots.contains(node)).collect();
-            nodes.sort_by_cached_key(|_| random.next_u32());
-            roots.extend(nodes.into_iter().take(count));
+            let unused = nodes.iter().copied().filter(|node| !roots.contains(node)).collect();
+            roots.extend(sample(unused, count, random));
         }
         roots
     }
@@ -127,6 +131,13 @@ impl Table {
         let wins = 2 * count > self.votes.len() && (count > 1 || self.bootstrap == [voter]);
         (wins && self.reflexive.replace(vote) != Some(vote)).then_some(vote)
     }
+}
+
+/// Up to `count` of the nodes, chosen at random.
+fn sample(mut nodes: Vec<SocketAddrV4>, count: usize, random: &mut ChaCha12Rng) -> Vec<SocketAddrV4> {
+    nodes.sort_by_cached_key(|_| random.next_u32());
+    nodes.truncate(count);
+    nodes
 }
 
 /// Adds a node if there is room and its subnet is new.

@@ -12,7 +12,7 @@ use crate::limits::{
     PATHS, QUERY_SLOW, QUERY_TIMEOUT, RATE_NODES_MAX, RATE_READS_MAX, RATE_WINDOW, RATE_WRITES_MAX,
 };
 use crate::node::{Table, admit, may_refer};
-use crate::{Event, Id, Operation, Output};
+use crate::{Effort, Event, Id, Operation, Output};
 
 /// The progress or result of a query.
 pub(crate) struct Reply {
@@ -96,7 +96,8 @@ pub(crate) struct Rpc {
     pub(crate) table: Table,
     pub(crate) random: ChaCha12Rng,
     pub(crate) outputs: VecDeque<Output>,
-    /// Always [`PATHS`], except in the control experiment.
+    pub(crate) effort: Effort,
+    /// The paths of a thorough lookup: always [`PATHS`], except in the control experiment.
     pub(crate) paths: usize,
     secret: [u8; 16],
     requests: BTreeMap<Transaction, Request>,
@@ -106,12 +107,12 @@ pub(crate) struct Rpc {
 }
 
 impl Rpc {
-    pub(crate) fn new(seed: [u8; 32]) -> Self {
+    pub(crate) fn new(seed: [u8; 32], effort: Effort) -> Self {
         let mut random = ChaCha12Rng::from_seed(seed);
         let mut secret = [0; 16];
         random.fill_bytes(&mut secret);
         let (table, outputs, requests, timers, rates) = Default::default();
-        Self { table, random, outputs, paths: PATHS, secret, requests, timers, rates }
+        Self { table, random, outputs, effort, paths: PATHS, secret, requests, timers, rates }
     }
 
     pub(crate) fn receive(&mut self, from: SocketAddrV4, datagram: &[u8], now: Instant) -> Option<Reply> {

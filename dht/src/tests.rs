@@ -1,6 +1,7 @@
 //! Clients in a simulated DHT, in virtual time.
 
 mod directory;
+mod light;
 mod network;
 mod node;
 

@@ -20,6 +20,8 @@ const PUT: u8 = 1;
 const WATCH: u8 = 2;
 const SEARCH: u8 = 3;
 const ANNOUNCE: u8 = 4;
+const GET_VERSIONS: u8 = 5;
+const GET_PEERS: u8 = 6;
 const UNIX_SECONDS: u64 = 1_800_000_000;
 
 static KEY: LazyLock<SigningKey> = LazyLock::new(|| SigningKey::from_bytes(&[7; 32]));
@@ -32,11 +34,13 @@ pub(crate) fn krpc(bytes: &[u8]) -> bool {
     let mut now = Instant::now();
     let mut client = Client::new([1; 32]);
     client.add_nodes(&[ROUTER]);
-    match operation % 5 {
+    match operation % 7 {
         GET => client.get(&ITEM.key, b""),
         PUT => client.put(ITEM.clone()),
         WATCH => client.watch(Id([2; 20]), UNIX_SECONDS, now),
         SEARCH => client.search(Topic::new("games"), UNIX_SECONDS),
+        GET_VERSIONS => client.get_versions(&ITEM.key),
+        GET_PEERS => client.get_peers(Id([2; 20])),
         _ => client.announce(Id([2; 20]), UNIX_SECONDS),
     };
     let mut queries = VecDeque::new();
@@ -73,6 +77,7 @@ fn drain(client: &mut Client, queries: &mut VecDeque<(SocketAddrV4, [u8; 4])>, n
             Output::Event(_, Event::Visitor(address)) | Output::Reflexive(address) => {
                 assert!(is_public(address))
             }
+            Output::Event(_, Event::Peers(addresses)) => assert!(addresses.into_iter().all(is_public)),
             Output::Event(_, Event::Done { .. }) => {}
             Output::Wait(_) => return,
         }
