@@ -5,5 +5,4 @@
 //! facts.
 
 pub mod dht;
-pub mod dht_node;
 pub mod seeds;
