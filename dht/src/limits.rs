@@ -10,9 +10,9 @@ pub const REPUBLISH: Duration = Duration::from_secs(10 * 60);
 pub const ENTRY_LIFETIME: Duration = Duration::from_secs(60 * 60);
 /// Size of a title or topic. It must fit on a line, and into an item together with two links.
 pub const NAME_BYTES_MAX: usize = 64;
-
 /// Size of a response: the largest item with 20 nodes fits.
-pub(crate) const DATAGRAM_BYTES_MAX: usize = 2048;
+pub const DATAGRAM_BYTES_MAX: usize = 2048;
+
 /// Size of a write token. Nodes use 4 to 20 bytes, and we send it back many times.
 pub(crate) const TOKEN_BYTES_MAX: usize = 64;
 /// After this time a query is retransmitted and its path tries the next node. Most round trips are shorter.

@@ -1,50 +1,35 @@
-//! The client for BitTorrent's DHT: an actor that wraps the `mainline` crate, with a bounded channel in each direction.
+//! The node's access to BitTorrent's DHT: a task on the control thread's runtime, with a bounded channel in each
+//! direction.
 //!
-//! A task on the control thread's runtime receives commands and sends events. Sockets and queries run on a thread of
-//! `mainline`. The client must never serve requests, because `mainline` does not limit what others can make it do. It
-//! would start to serve after 15 minutes with a public address, so its DHT node is replaced before that. This also changes
-//! the DHT id, so that a machine cannot be tracked by it, and ends queries that hang.
+//! The task runs one [`Session`] after the other. A session ends when no DHT node answers, or when the machine changes
+//! networks. The next one has a new socket and new IDs, so that DHT nodes cannot track the machine.
 
-pub(super) mod entries;
-mod operation;
-mod polling;
+mod session;
+#[cfg(test)]
+mod tests;
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use config::HostPort;
-use mainline::async_dht::AsyncDht;
-use platform::mark::{mark, socket_at};
+use overlay::{DhtEvent, DhtRequest, DhtState};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use crate::sync::Task;
-use operation::{OperationOutcome, Operations, poll_state};
-use overlay::{DhtEvent, DhtRequest, DhtState};
-use polling::Polling;
+use session::Session;
 
 /// Queued commands: room for all lookups that a Node starts at once. It retries rejected ones.
-pub const COMMANDS_MAX: usize = 64;
+const COMMANDS_MAX: usize = 64;
 /// Queued events for the control thread. If the queue is full, further events are lost, like datagrams.
-pub const EVENTS_MAX: usize = 256;
+const EVENTS_MAX: usize = 256;
 /// Simultaneous operations: each sends about 50 datagrams within a few seconds.
 const OPERATIONS_MAX: usize = 16;
 /// Number of DHT nodes to remember for the next bootstrap.
 const CONTACTS_MAX: usize = 8;
-/// Age at which our DHT node is replaced: just before the 15 minutes after which it would start to serve.
-const NODE_AGE_MAX: Duration = Duration::from_secs(14 * 60);
-/// Timeout of a request to one DHT node: most respond within 200 ms, and unreachable ones delay the whole query.
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(750);
-/// How long to try to bootstrap before the network counts as cut off. The crate sends four requests per second
-/// meanwhile.
-const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Shortest and longest delay between attempts to bootstrap: short after a brief outage, long on an isolated network.
 const RETRY_MIN: Duration = Duration::from_secs(2);
-const RETRY_MAX: Duration = Duration::from_secs(300);
-/// Interval of checks whether the DHT is bootstrapped, and afterwards how many nodes are known.
-const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(250);
-const STATE_POLL_INTERVAL: Duration = Duration::from_secs(30);
+const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// Settings of the client.
 #[derive(Debug, Clone)]
@@ -85,13 +70,8 @@ impl Dht {
         settings.contacts.truncate(CONTACTS_MAX);
         let (commands, queued) = mpsc::channel(COMMANDS_MAX);
         let (to_control, events) = mpsc::channel(EVENTS_MAX);
-        let actor = Actor {
-            operations: Operations::new(to_control),
-            settings,
-            commands: queued,
-            running: JoinSet::new(),
-            state: DhtState::default(),
-        };
+        let actor =
+            Actor { settings, commands: queued, events: Events(to_control), state: DhtState::default() };
         Self { commands, events, _task: Task(tokio::spawn(actor.run())) }
     }
 
@@ -111,35 +91,39 @@ impl Dht {
     }
 }
 
+/// The task's state that outlasts a session.
 struct Actor {
     settings: Settings,
     commands: mpsc::Receiver<DhtRequest>,
-    operations: Operations,
-    running: JoinSet<OperationOutcome>,
+    events: Events,
     state: DhtState,
 }
 
-/// Why a DHT node is replaced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RestartReason {
-    /// It is too old, or the machine's network has changed. Start a new one immediately.
-    Renewed,
-    /// It cannot bootstrap. Start a new one after a delay.
-    CutOff,
+/// Why a session has ended.
+enum End {
+    /// The machine has changed networks. The next session repeats these unfinished requests.
+    Moved(Vec<DhtRequest>),
+    /// No DHT node answers. These unfinished requests fail.
+    CutOff(Vec<DhtRequest>),
 }
 
 impl Actor {
     async fn run(mut self) {
         let mut pause = RETRY_MIN;
+        let mut unfinished = Vec::new();
         loop {
-            let reason = match self.start_node().await {
-                Some((node, polling)) => self.serve(node, polling).await,
-                None => RestartReason::CutOff,
-            };
-            match reason {
-                RestartReason::Renewed => pause = RETRY_MIN,
-                RestartReason::CutOff => {
+            match self.run_session(std::mem::take(&mut unfinished)).await {
+                End::Moved(requests) => {
+                    unfinished = requests;
+                    pause = RETRY_MIN;
+                }
+                End::CutOff(requests) => {
+                    if self.state.is_entered {
+                        pause = RETRY_MIN;
+                    }
+                    requests.iter().for_each(|request| self.events.finish(request, 0));
                     self.report(DhtState::default());
+
                     self.wait(pause).await;
                     pause = (pause * 2).min(RETRY_MAX);
                 }
@@ -147,75 +131,33 @@ impl Actor {
         }
     }
 
-    /// Starts a DHT node with addresses for its bootstrap. Returns `None` if no name can be resolved or no socket can
-    /// be opened.
-    async fn start_node(&self) -> Option<(AsyncDht, Option<Polling>)> {
-        let entries = entries::resolve(self.settings.bootstrap.as_deref(), &self.settings.contacts).await;
-        // Without bootstrap nodes, the crate would trust any node that sends it a request.
-        if entries.is_empty() {
-            return None;
-        }
-        let bind = self.settings.bind;
-        let mut builder = mainline::Dht::builder();
-        builder.bootstrap(&entries).request_timeout(REQUEST_TIMEOUT);
-        match entries::start(builder, SocketAddrV4::new(bind, 0)).await {
-            Ok(node) => {
-                // The DHT helps to find other nodes, including the exit, so its datagrams must not be routed through
-                // the exit.
-                let socket = socket_at(node.info().await.local_addr());
-                let socket = socket.and_then(|socket| mark(&socket).map(|()| socket));
-                // A system without marks has no exits either.
-                if let Err(error) = &socket
-                    && error.kind() != std::io::ErrorKind::Unsupported
-                {
-                    tracing::warn!(%error, "datagrams of the DHT may be routed through the exit");
-                }
-                Some((node, socket.ok().map(Polling)))
-            }
+    async fn run_session(&mut self, unfinished: Vec<DhtRequest>) -> End {
+        let mut session = match Session::open(&self.settings, self.events.clone()).await {
+            Ok(session) => session,
             Err(error) => {
                 tracing::warn!(%error, "cannot open a socket for the DHT");
-                None
+                return End::CutOff(unfinished);
             }
-        }
-    }
+        };
+        unfinished.into_iter().for_each(|request| session.start(request));
 
-    /// Executes commands until the DHT node must be replaced. Running operations continue with the old one.
-    async fn serve(&mut self, node: AsyncDht, polling: Option<Polling>) -> RestartReason {
-        let started = Instant::now();
-        let mut is_bootstrapped = false;
-        let mut next_poll = started + BOOTSTRAP_POLL_INTERVAL;
         loop {
-            if let Some(polling) = &polling {
-                let _only_slower = polling.set_idle(is_bootstrapped && self.running.is_empty());
+            let deadline = session.flush().await;
+            match session.state() {
+                Some(state) if state.is_entered => self.report(state),
+                Some(_) => return End::CutOff(session.into_unfinished()),
+                None => {}
             }
+
             tokio::select! {
-                Some(command) = self.commands.recv(), if self.running.len() < OPERATIONS_MAX => {
+                Some(command) = self.commands.recv(), if session.running() < OPERATIONS_MAX => {
                     if command == DhtRequest::Refresh {
-                        return RestartReason::Renewed;
+                        return End::Moved(session.into_unfinished());
                     }
-                    self.running.spawn(self.operations.clone().run(node.clone(), command));
+                    session.start(command);
                 }
-                Some(outcome) = self.running.join_next() => match outcome {
-                    Ok(OperationOutcome::Done) => {}
-                    Ok(OperationOutcome::Polled(of, state)) if of == started => {
-                        is_bootstrapped |= state.is_entered;
-                        // A new DHT node has no contacts at first. Do not report that as a change.
-                        if is_bootstrapped {
-                            self.report(state);
-                        }
-                    }
-                    Ok(OperationOutcome::Polled(_, _)) => {}
-                    // A query hangs or the crate has panicked. Replace the DHT node.
-                    Ok(OperationOutcome::TimedOut) | Err(_) => return RestartReason::Renewed,
-                },
-                () = sleep_until(next_poll) => {
-                    if !is_bootstrapped && started.elapsed() > BOOTSTRAP_TIMEOUT {
-                        return RestartReason::CutOff;
-                    }
-                    next_poll = Instant::now() + if is_bootstrapped { STATE_POLL_INTERVAL } else { BOOTSTRAP_POLL_INTERVAL };
-                    self.running.spawn(poll_state(node.clone(), started));
-                },
-                () = sleep_until(started + NODE_AGE_MAX) => return RestartReason::Renewed,
+                () = session.receive() => {}
+                () = sleep_until(deadline.into()) => {}
             }
         }
     }
@@ -229,27 +171,58 @@ impl Actor {
                     if command == DhtRequest::Refresh {
                         return;
                     }
-                    self.operations.fail(&command);
+                    self.events.finish(&command, 0);
                 }
-                // Operations that are still running with replaced DHT nodes.
-                Some(_) = self.running.join_next() => {}
                 () = sleep_until(end) => return,
             }
         }
     }
 
     /// Stores the state, and reports it if it has changed.
-    fn report(&mut self, mut state: DhtState) {
-        state.contacts.truncate(CONTACTS_MAX);
-        if !state.contacts.is_empty() {
-            self.settings.contacts.clone_from(&state.contacts);
+    fn report(&mut self, state: DhtState) {
+        if state == self.state {
+            return;
         }
-        if state != self.state {
-            if state.is_entered != self.state.is_entered {
-                tracing::info!(bootstrapped = state.is_entered, "DHT");
-            }
-            self.state = state.clone();
-            self.operations.report(DhtEvent::State(state));
+
+        if state.is_entered != self.state.is_entered {
+            tracing::info!(bootstrapped = state.is_entered, "DHT");
+        }
+        self.remember(&state.contacts);
+        self.state.clone_from(&state);
+        self.events.report(DhtEvent::State(state));
+    }
+
+    /// Keeps contacts for the next session. Earlier ones fill the list, because they may only seem dead while we are offline.
+    fn remember(&mut self, contacts: &[SocketAddrV4]) {
+        let earlier = self.settings.contacts.iter().filter(|contact| !contacts.contains(contact));
+        self.settings.contacts = contacts.iter().chain(earlier).copied().take(CONTACTS_MAX).collect();
+    }
+}
+
+/// The channel to the control thread.
+#[derive(Clone)]
+struct Events(mpsc::Sender<Event>);
+
+impl Events {
+    /// Reports the end of a request. `stored` is the number of DHT nodes that have accepted a write.
+    fn finish(&self, request: &DhtRequest, stored: usize) {
+        match *request {
+            DhtRequest::Put { seed, .. } => self.report(DhtEvent::Put { seed, nodes: stored as u32 }),
+            DhtRequest::Get { seed } => self.report(DhtEvent::Got { seed }),
+            DhtRequest::Announce { .. } => self.send(Event::Announced(stored > 0)),
+            DhtRequest::Lookup { .. } => self.send(Event::LookupEnded),
+            DhtRequest::Refresh => {}
+        }
+    }
+
+    fn report(&self, event: DhtEvent) {
+        self.send(Event::ForNode(event));
+    }
+
+    /// Never waits for the control thread: losing an event is better than blocking.
+    fn send(&self, event: Event) {
+        if self.0.try_send(event).is_err() {
+            tracing::debug!("an event of the DHT is lost");
         }
     }
 }

@@ -47,7 +47,7 @@ pub(super) struct Machine<'a> {
 /// The host names that the node resolves to reach the mesh.
 pub(super) fn underlay_hosts(settings: &Settings) -> Vec<String> {
     let configured = settings.addresses.seeds.iter().chain(settings.dht.bootstrap.iter().flatten());
-    let with_port = settings.stun.servers.iter().map(String::as_str).chain(mainline::DEFAULT_BOOTSTRAP_NODES);
+    let with_port = settings.stun.servers.iter().map(String::as_str).chain(dht::ROUTERS);
     let others = with_port.filter_map(|server| Some(server.rsplit_once(':')?.0));
     let configured = configured.chain(settings.stream.proxy.as_ref().map(|proxy| &proxy.server));
     configured.map(|seed| seed.host.as_str()).chain(others).map(str::to_owned).collect()

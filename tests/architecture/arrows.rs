@@ -95,7 +95,14 @@ pub(crate) const CRATES: &[Crate] = &[
     above(
         "hopmesh",
         "src",
-        &["hopmesh-config", "hopmesh-overlay", "hopmesh-platform", "hopmesh-policy", "hopmesh-wire"],
+        &[
+            "hopmesh-config",
+            "hopmesh-dht",
+            "hopmesh-overlay",
+            "hopmesh-platform",
+            "hopmesh-policy",
+            "hopmesh-wire",
+        ],
     ),
     above("hopmesh-python", "python", &["hopmesh"]),
     above("hopmesh-platform", "platform", &["hopmesh-wire"]),
@@ -135,15 +142,7 @@ pub(crate) const CRATES: &[Crate] = &[
     above(
         "hopmesh-programs",
         "programs",
-        &[
-            "hopmesh",
-            "hopmesh-cli",
-            "hopmesh-config",
-            "hopmesh-daemon",
-            "hopmesh-overlay",
-            "hopmesh-sdk",
-            "hopmesh-wire",
-        ],
+        &["hopmesh-cli", "hopmesh-daemon", "hopmesh-dht", "hopmesh-sdk", "hopmesh-wire"],
     ),
     above(
         "hopmesh-netns-tests",

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::UdpSocket;
 
-use hopmesh::discovery::dht::{COMMANDS_MAX, Event};
 use overlay::{DhtEvent, DhtRequest};
 use wire::rendezvous::{Slot, VALUE_LENGTH_MAX, rendezvous};
 use wire::{NetworkSecret, NodeId};
 
-use crate::network::{client, get, network, ping, put, until};
+use super::{client, get, network, ping, put, until};
+use crate::discovery::dht::{COMMANDS_MAX, Event};
 
 fn slot(day: u64) -> Slot {
     Slot::of_address_record(&NetworkSecret::new(1, [7; 32]), day, &NodeId([1; 32]))
@@ -53,8 +53,9 @@ async fn members_that_announce_themselves_are_found_while_others_announce() {
     let mut a = client(&network.bootstrap[..1]);
     let mut b = client(&network.bootstrap[5..6]);
     let info_hash = rendezvous(&NetworkSecret::new(1, [7; 32]), 1);
-    // Run them at the same time, because the crate's lookups can reuse the query of an announcement with the same hash.
     assert!(a.command(DhtRequest::Announce { info_hash, port: 41_820 }));
+    until(&mut a, |event| matches!(event, Event::Announced(true)).then_some(())).await;
+
     assert!(a.command(DhtRequest::Announce { info_hash, port: 41_820 }));
     assert!(a.command(DhtRequest::Lookup { info_hash }));
     let mut found = BTreeSet::new();
@@ -98,6 +99,21 @@ async fn a_client_reports_that_it_has_joined_and_which_nodes_can_observe_its_add
     assert!(a.command(DhtRequest::Refresh));
     let seed = *slot(4).seed();
     assert!(put(&mut a, seed, b"x", 1).await > 10, "the client must work with a new socket");
+}
+
+#[tokio::test]
+async fn a_change_of_network_does_not_lose_a_running_request() {
+    let network = network();
+    let mut a = client(&network.bootstrap[..1]);
+    let seed = *slot(6).seed();
+    assert!(a.command(DhtRequest::Put { seed, value: b"x".to_vec(), sequence: 1 }));
+    assert!(a.command(DhtRequest::Refresh));
+
+    let stored = until(&mut a, |event| match event {
+        Event::ForNode(DhtEvent::Put { nodes, .. }) => Some(*nodes),
+        _ => None,
+    });
+    assert!(stored.await > 10);
 }
 
 #[tokio::test]

@@ -4,13 +4,13 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-use hopmesh::discovery::dht::Event;
 use mainline::Testnet;
 use overlay::DhtEvent;
 use wire::rendezvous::{Slot, rendezvous};
 use wire::{NetworkSecret, NodeId};
 
-use crate::network::{client, get, ping, put, until};
+use super::{client, get, ping, put, until};
+use crate::discovery::dht::Event;
 
 /// A libtorrent node, with Debian's Python.
 struct Libtorrent {
@@ -22,7 +22,7 @@ struct Libtorrent {
 
 impl Libtorrent {
     fn start() -> Self {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/dht/other_node.py");
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/src/discovery/dht/tests/other_node.py");
         // Use Debian's Python, which has the package. PATH may contain another one.
         let mut python = Command::new("/usr/bin/python3");
         python.arg(script).stdin(Stdio::piped()).stdout(Stdio::piped());
