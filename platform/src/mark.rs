@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
-pub use crate::network::mark::{mark, socket_at};
+pub use crate::network::mark::mark;
 
 /// The mark (`SO_MARK`, socket(7)): "HM" in ASCII. All networks on a machine share it, because none of them carries
 /// another's datagrams.
