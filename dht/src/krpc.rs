@@ -132,6 +132,11 @@ impl Response {
     /// Returns `None` for an error message.
     pub(crate) fn decode(from: SocketAddrV4, datagram: &[u8]) -> Option<Self> {
         let message = Value(datagram);
+        // libtorrent's errors also contain the body of a response.
+        if message.field("y")?.bytes()? != b"r" {
+            return None;
+        }
+
         let body = message.field("r")?;
         let bytes = |name| body.field(name).and_then(Value::bytes);
         let nodes = bytes("nodes").unwrap_or_default().chunks(26).filter_map(|node| {
