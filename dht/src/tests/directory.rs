@@ -12,16 +12,19 @@ use crate::{Entries, Entry, Event, Id, Item, Topic};
 type List = BTreeMap<[u8; 32], Entry>;
 
 #[test]
+#[ignore = "slow: `cargo xtask test` runs it"]
 fn thirty_percent_liars_spoil_at_most_one_search_in_a_hundred() {
     assert!(right_searches(PATHS) >= 99);
 }
 
 #[test]
+#[ignore = "slow: `cargo xtask test` runs it"]
 fn thirty_percent_liars_defeat_a_single_path_search() {
     assert!(right_searches(1) < 50);
 }
 
 #[test]
+#[ignore = "slow: `cargo xtask test` runs it"]
 fn a_topic_holds_many_owners_and_one_host_cannot_fill_the_result() {
     let mut network = Network::new(1, 1000, 0);
     let topic = Topic::new("chess");
