@@ -35,6 +35,7 @@ const fn above(name: &'static str, folder: &'static str, may: &'static [&'static
 pub(crate) const CRATES: &[Crate] = &[
     below("hopmesh-wire", "wire", &[]),
     below("hopmesh-problem", "problem", &["hopmesh-wire"]),
+    below("hopmesh-dht", "dht", &["hopmesh-wire"]),
     below("hopmesh-nat", "nat", &["hopmesh-wire"]),
     below("hopmesh-routing", "routing", &["hopmesh-wire"]),
     below("hopmesh-registry", "registry", &["hopmesh-wire"]),
@@ -61,6 +62,7 @@ pub(crate) const CRATES: &[Crate] = &[
         &[
             "hopmesh",
             "hopmesh-config",
+            "hopmesh-dht",
             "hopmesh-hub-broker",
             "hopmesh-hub-engine",
             "hopmesh-hub-switch",
@@ -70,7 +72,6 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-policy",
             "hopmesh-registry",
             "hopmesh-share",
-            "hopmesh-share-dht",
             "hopmesh-share-https",
             "hopmesh-wire",
             "hopmesh-work-kube",
@@ -98,6 +99,7 @@ pub(crate) const CRATES: &[Crate] = &[
         "src",
         &[
             "hopmesh-config",
+            "hopmesh-dht",
             "hopmesh-overlay",
             "hopmesh-platform",
             "hopmesh-policy",
@@ -144,15 +146,7 @@ pub(crate) const CRATES: &[Crate] = &[
     above(
         "hopmesh-programs",
         "programs",
-        &[
-            "hopmesh",
-            "hopmesh-cli",
-            "hopmesh-config",
-            "hopmesh-daemon",
-            "hopmesh-overlay",
-            "hopmesh-sdk",
-            "hopmesh-wire",
-        ],
+        &["hopmesh-cli", "hopmesh-daemon", "hopmesh-dht", "hopmesh-sdk", "hopmesh-wire"],
     ),
     above(
         "hopmesh-netns-tests",
@@ -220,19 +214,11 @@ pub(crate) const CRATES: &[Crate] = &[
         &["hopmesh-api", "hopmesh-sdk", "hopmesh-nsm-helper", "hopmesh-work-model", "hopmesh-work-runtime"],
     ),
     below("hopmesh-work-sim", "addons/work/sim", &["hopmesh-work-placement"]),
-    below("hopmesh-share-dht", "addons/share/dht", &["hopmesh-wire"]),
     above("hopmesh-share-https", "addons/share/https", &["hopmesh-sdk"]),
     above(
         "hopmesh-share",
         "addons/share",
-        &[
-            "hopmesh-api",
-            "hopmesh-nat",
-            "hopmesh-sdk",
-            "hopmesh-share-dht",
-            "hopmesh-share-https",
-            "hopmesh-wire",
-        ],
+        &["hopmesh-api", "hopmesh-dht", "hopmesh-nat", "hopmesh-sdk", "hopmesh-share-https", "hopmesh-wire"],
     ),
     above("hopmesh-hostile", "netns-tests/hostile", &["hopmesh-overlay", "hopmesh-wire"]),
     above(
