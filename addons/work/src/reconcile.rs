@@ -124,7 +124,7 @@ impl Reconciler {
         let slots: Vec<_> = pods.iter().map(|pod| pod.slot.clone()).collect();
         let plan = self.planner.plan(&agent.network.borrow().view, &slots, now_ms());
         self.apply(&plan);
-        let claims = plan.slots.iter().map(|slot| self.describe(slot, &pods, &plan)).collect();
+        let claims: Vec<Claim> = plan.slots.iter().map(|slot| self.describe(slot, &pods, &plan)).collect();
         update(&self.leased, leased(&claims));
         if update(&self.claims, claims) {
             agent.wake.notify_one();

@@ -60,7 +60,7 @@ impl NamingCommands<'_> {
         let has_same_grants = self
             .node
             .naming
-            .workloads
+            .reserved
             .table
             .replace(table.clone())
             .is_some_and(|old| old.has_same_grants(table));
