@@ -1,0 +1,147 @@
+//! The commands that concern more than the Node.
+
+use super::Driver;
+use super::{Rotated, params};
+use crate::dns::DnsView;
+use crate::error::{CallError, CallErrorKind, Pending};
+use crate::host::{HostManager, consent};
+use crate::store::StateDirectory;
+use crate::worker::vwire_devices::InternetAccess;
+use anyhow::Result;
+use overlay::{InviteRequest, Node};
+use platform::clock;
+use platform::underlay::Underlay;
+use std::net::IpAddr;
+use wire::Invite;
+
+impl Driver {
+    /// Carries out the outputs of a command, and reports whether its changes are on the disk.
+    ///
+    /// # Errors
+    /// If a state file cannot be written. The command has taken effect anyway, and the node retries the write.
+    pub fn save(&mut self) -> Result<(), CallError> {
+        self.write_outputs().map_err(|failure| {
+            let message =
+                format!("done, but not saved yet, so a reboot may undo it: {failure}; the node retries every few seconds");
+            CallError::new(CallErrorKind::Internal, message)
+        })
+    }
+
+    fn write_outputs(&mut self) -> Result<(), String> {
+        self.files.clear_failure();
+        self.drain_outputs();
+        self.files.take_failure().map_or(Ok(()), Err)
+    }
+
+    /// Creates an invite. The caller receives it only after it has been saved.
+    ///
+    /// # Errors
+    /// If this node may not invite on these terms, or cannot save the invite.
+    pub fn invite(&mut self, request: &InviteRequest) -> Result<Invite, CallError> {
+        let invite = self.node.invite(request, clock::now())?;
+        if let Err(failure) = self.write_outputs() {
+            self.node.forget_invite(&invite.id);
+            let message = format!("cannot save the invite: {failure}");
+            return Err(CallError::new(CallErrorKind::Internal, message));
+        }
+        Ok(invite)
+    }
+
+    /// Replaces this machine's keys. When that has succeeded, the node ends with [`Shutdown::NewKeys`].
+    ///
+    /// # Errors
+    /// If an earlier request is unanswered, the invite is for another network, or the new keys cannot be saved.
+    pub fn rotate_key(&mut self, invite: Option<Invite>) -> Result<Pending<Rotated>, CallError> {
+        self.rotation.start(&mut self.node, self.files.directory(), invite)
+    }
+
+    /// Revokes this node. Then close it with [`Shutdown::Leave`].
+    ///
+    /// # Errors
+    /// If the disk is read-only, or if only this machine holds the root key and `force` is not set.
+    pub fn leave(&mut self, force: bool) -> Result<(), CallError> {
+        // Leaving revokes this machine and opens the kill switch, so it must not begin if the keys cannot be erased.
+        if platform::file::is_on_read_only_disk(self.files.directory().path()) {
+            let message = "cannot erase this machine's keys, because the disk is read-only: repair it first";
+            return Err(CallError::new(CallErrorKind::Precondition, message));
+        }
+        Ok(self.node.leave(force, clock::now())?)
+    }
+
+    /// Runs a command about subnet routes or exits.
+    pub fn with_host<T>(
+        &mut self,
+        command: impl FnOnce(&mut HostManager, &mut Node, &StateDirectory) -> T,
+    ) -> T {
+        command(&mut self.host, &mut self.node, self.files.directory())
+    }
+
+    /// Prepares for the guests of wires, each given by an address. The workers get the access from their devices.
+    pub fn set_internet_access(&mut self, guests: &[(IpAddr, InternetAccess)]) {
+        if guests.iter().any(|(_, access)| *access == InternetAccess::Direct) {
+            self.shared.open_internet(self.host.index(), self.snapshots.zone());
+            self.shared.set_public_addresses(self.node.peering().public_addresses(clock::now()));
+        }
+        let denied = guests.iter().filter(|(_, access)| *access == InternetAccess::Denied);
+        self.host.keep_dns_from_internet(denied.map(|(address, _)| *address).collect());
+    }
+
+    /// Replaces the names that only this machine's replicas see.
+    pub fn set_dns_view(&self, names: DnsView) {
+        self.host.set_dns_view(names);
+    }
+
+    /// Tells the Node which of its guests are connected.
+    pub fn report_guest_sessions(&mut self) {
+        let guests = &self.shared.guests;
+        self.node
+            .presence_mut()
+            .handle_guest_sessions(|position| guests.state(position).last_handshake, clock::now());
+    }
+
+    /// Applies a changed configuration without closing a session. Some keys take effect only at the next start.
+    pub async fn reconfigure(&mut self, settings: config::Settings) {
+        let changed = config::changes(&self.settings, &settings);
+        let has = |table| changed.iter().any(|key| key.table == table);
+        params::apply(&mut self.node, &settings);
+        if has("addresses") || has("stream") {
+            self.host.handle_underlay_settings(&settings);
+        }
+        if has("addresses") {
+            self.discovery.forget_seeds();
+            self.discovery.resolve_names(&self.node, &self.host, &settings, false);
+            self.node.peering_mut().handle_carriers(self.discovery.carriers(), clock::now());
+        }
+        if has("addresses") || has("shaping") {
+            self.reach.apply_settings(&settings);
+            self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
+        }
+        if has("dns") {
+            self.node.certificates_mut().handle_suffix(&settings.dns.suffix, clock::now());
+            self.services.refresh(&mut self.node);
+            self.host.handle_dns_settings(&settings.dns, &self.node, self.files.directory()).await;
+        }
+        if has("routes") {
+            self.host.handle_route_settings(&settings.routes);
+            self.host.refresh_networks(&*self.underlay, &mut self.node, self.files.directory()).await;
+        }
+        if has("inbound") {
+            self.node.access_mut().handle_exposure(consent::exposure(&settings.inbound));
+        }
+        if has("broadcast") {
+            self.node
+                .broadcast_mut()
+                .handle_broadcast_consent(params::allows_broadcast(&settings, &self.network));
+            self.host.handle_broadcast_settings(&settings.broadcast);
+        }
+        if has("service") {
+            self.services.reconfigure(&mut self.node, settings.service.clone());
+        }
+        self.settings = settings;
+        if has("stream") || self.reach.has_url_problem() {
+            self.rotation.apply_settings(&self.settings);
+            self.configure_streams().await;
+        }
+        self.apply_host().await;
+    }
+}

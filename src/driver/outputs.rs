@@ -1,0 +1,132 @@
+//! Carries out the Node's outputs.
+
+use super::Driver;
+use super::Event;
+use super::{discovery, events, guest_leases, reservations};
+use crate::worker::ToWorker;
+use overlay::state::StateFile;
+use overlay::{HostedGuests, Output, SocketId};
+use platform::clock;
+use std::sync::Arc;
+
+impl Driver {
+    /// Carries out the Node's outputs until it waits. State is written before the next output is taken, so later outputs
+    /// may rely on it.
+    pub(crate) fn drain_outputs(&mut self) {
+        let mut has_packets = false;
+        loop {
+            match self.node.poll_output(clock::now()) {
+                Output::Transmit { remote, bytes, ttl } => self.shared.send_with_ttl(remote, &bytes, ttl),
+                Output::TransmitWhole { remote, bytes, node, token } => {
+                    if !self.shared.send_whole(remote, &bytes) {
+                        self.node.peering_mut().handle_refused(node, token, clock::now());
+                    }
+                }
+                Output::InterfaceMtu(mtu) => self.host.handle_path_mtu(mtu),
+                Output::Beacon(bytes) => self.discovery.beacon(&bytes),
+                Output::Dht(request) => self.discovery.ask_dht(request),
+                Output::Dial(to) => self.dial(to),
+                Output::CloseStream(number) => self.reach.close_stream(number),
+                Output::OpenSockets { first, count } => {
+                    sockets(first, count).for_each(|id| self.shared.open_spare(id))
+                }
+                Output::CloseSockets { first, count } => {
+                    sockets(first, count).for_each(|id| self.shared.udp.close_spare(id))
+                }
+                Output::Publish(tables) => {
+                    self.shared.tables.store(tables);
+                    self.events.push_back(Event::Tables);
+                    self.host.handle_new_names();
+                    self.snapshots.publish_grants(&self.node);
+                }
+                Output::Release(packets) => {
+                    packets.into_iter().for_each(|packet| self.shared.queue(ToWorker::Released(packet)));
+                    has_packets = true;
+                }
+                Output::Broadcast { packet, peers } => {
+                    self.shared.queue(ToWorker::Broadcast(packet, peers));
+                    has_packets = true;
+                }
+                Output::Unreachable { packet, reason } => {
+                    self.shared.queue(ToWorker::Unreachable(packet, reason));
+                    has_packets = true;
+                }
+                Output::Persist { file, bytes, ticket } => {
+                    let is_written = self.files.write(file, &bytes);
+                    self.node.handle_persisted(ticket, is_written, clock::now());
+                    if file == StateFile::Certificates {
+                        self.snapshots.certificates.send_replace(());
+                    }
+                }
+                Output::PingDone { ticket, outcome } => self.pings.handle_done(&self.node, ticket, outcome),
+                Output::Addresses(addresses) => {
+                    tracing::info!(?addresses, "an admin has changed this machine's mesh addresses");
+                    self.host.handle_new_addresses();
+                }
+                Output::Guests(hosted) => self.set_guests(&hosted),
+                Output::Routes(routes) => self.set_routes(routes),
+                Output::Zone(zone) => {
+                    self.snapshots.publish_zone(zone);
+                    self.host.handle_new_names();
+                    self.snapshots.publish_grants(&self.node);
+                }
+                Output::AppRecords(records) => self.set_app_records(records),
+                Output::Found { name, zone } => self.lookups.handle_found(&name, zone.as_ref()),
+                Output::Event(event) => self.handle_node_event(event),
+                Output::Wait(deadline, _) => break self.lifecycle.set_deadline(deadline),
+            }
+        }
+        if has_packets {
+            self.shared.wake_first();
+        }
+    }
+
+    fn dial(&self, to: overlay::StreamAddress) {
+        let needs_mesh = |name: &str| {
+            self.host.resolves_through_mesh(name, &self.node)
+                && !discovery::is_mesh_name(name, &self.settings, &self.node)
+        };
+        self.reach.dial(to, &self.node, needs_mesh);
+    }
+
+    fn handle_node_event(&mut self, event: overlay::Event) {
+        // New keys always revoke the old ones, so the user need not act. A failed rotation logs its own error.
+        if self.rotation.is_idle() || !matches!(event, overlay::Event::SelfRevoked) {
+            events::log(&event);
+        }
+        if let overlay::Event::Certified(name) = &event {
+            self.services.handle_certificate(&mut self.node, name);
+        }
+        // After a hole punch, one of many small sockets may carry all packets of a peer.
+        if let overlay::Event::Moved(_, _, overlay::Remote::Udp { socket, .. }) = &event {
+            self.shared.udp.enlarge_spare(*socket);
+        }
+        self.events.push_back(Event::Node(event));
+    }
+
+    fn set_routes(&mut self, routes: overlay::HostRoutes) {
+        self.services.handle_served_routes(&routes.served);
+        self.host.handle_routes(routes);
+    }
+
+    /// Opens and closes the tunnels of guests, and permits their DNS queries for names outside the mesh.
+    pub(super) fn set_guests(&mut self, hosted: &HostedGuests) {
+        let mut tunnels = hosted.clone();
+        tunnels.retain(|_, guest| !guest.is_transient);
+        self.shared.guests.set(&tunnels);
+        self.services.handle_guests(&mut self.node, hosted);
+        self.host.refresh_dns_clients(&self.node);
+    }
+
+    fn set_app_records(&mut self, records: Arc<overlay::AppRecords>) {
+        let own = self.node.claims().node;
+        self.node.naming_mut().handle_reserved_names(reservations::requests(&records));
+        self.node.naming_mut().handle_silent_hosts(guest_leases::silent_hosts(&records, own));
+        self.heartbeat.handle_records(&records, own);
+        self.snapshots.publish_app_records(records);
+    }
+}
+
+fn sockets(first: SocketId, count: u16) -> impl Iterator<Item = SocketId> {
+    (first.0..first.0.saturating_add(count)).map(SocketId)
+}

@@ -1,0 +1,85 @@
+//! The driver's state, for `status` and the metrics.
+
+use super::Driver;
+use super::{FirewallView, GuestState, Report, vwire_devices};
+use crate::dial::Dialer;
+use crate::net::Network;
+use overlay::View;
+use platform::clock;
+use problem::Problem;
+use std::sync::Arc;
+
+impl Driver {
+    /// The configuration that was applied last.
+    #[must_use]
+    pub fn settings(&self) -> &config::Settings {
+        &self.settings
+    }
+
+    /// How programs on this machine reach the mesh.
+    #[must_use]
+    pub fn network(&self) -> &Network {
+        &self.network
+    }
+
+    /// Whether the node has its own TCP/IP stack instead of an interface on the machine.
+    #[must_use]
+    pub fn is_userspace(&self) -> bool {
+        self.network.is_userspace()
+    }
+
+    /// Resolves the network's names, and connects to them.
+    #[must_use]
+    pub fn dialer(&self) -> Dialer {
+        self.host.dialer()
+    }
+
+    /// Status information that the Node does not track.
+    #[must_use]
+    pub fn report(&self) -> Report {
+        Report::new(&self.host, &self.reach, self.discovery.dht_view(&self.node), &self.shared)
+    }
+
+    /// The state of the machine's firewall; `None` if the node has no interface on the machine.
+    #[must_use]
+    pub fn firewall(&self) -> Option<FirewallView> {
+        let has_url = self.settings.stream.served_url().is_some();
+        self.firewall.view(&self.node, has_url || !self.settings.addresses.advertise.is_empty())
+    }
+
+    /// All problems, the worst first. `view` is the Node's.
+    #[must_use]
+    pub fn problems(&self, view: &View) -> Vec<Problem> {
+        let mut problems = self.firewall().map(|firewall| firewall.problems).unwrap_or_default();
+        problems.extend(view.problems.iter().cloned());
+
+        problems.extend(self.files.problem());
+        problems.extend(self.discovery.dht_problem(view));
+        problems.extend(self.reach.stream_problems(&self.node));
+        problems.extend(self.reach.uplink_problems());
+        problems.extend(self.host.problems());
+        problems.extend(self.node.certificates().certificate_problems(clock::now()));
+
+        // Only the first few are shown, and many services may fail at once.
+        problems.extend(self.services.problems());
+        problems
+    }
+
+    /// The first uplink that cannot be combined, if there is one.
+    #[must_use]
+    pub fn uplink_problem(&self) -> Option<Problem> {
+        self.reach.uplink_problems().next()
+    }
+
+    /// The tunnel of the guest at this position.
+    #[must_use]
+    pub fn guest_state(&self, position: u32) -> GuestState {
+        self.shared.guests.state(position)
+    }
+
+    /// The devices of virtual wires, which the workers read and write beside the mesh interface.
+    #[must_use]
+    pub fn vwire_devices(&self) -> Arc<vwire_devices::Devices> {
+        self.shared.devices.clone()
+    }
+}

@@ -1,0 +1,167 @@
+//! Brings the machine to the desired state, in the right order.
+
+use super::HostManager;
+use super::{ExitChange, HostOutput};
+use crate::host::RequestError;
+use crate::host::desired::{Desired, Stage};
+use crate::host::exit::Choice;
+use crate::store::StateDirectory;
+use overlay::{HostAddresses, Node};
+use platform::clock;
+use platform::host::{Host, HostState};
+use platform::underlay::Underlay;
+
+impl HostManager {
+    /// Carries out the changes that the inputs have caused. Call it after every event, until it returns `None`.
+    pub(crate) async fn apply(&mut self, node: &mut Node, directory: &StateDirectory) -> Option<HostOutput> {
+        self.desired.stage = Stage::Running;
+        if let Some(change) = self.exit_change.take() {
+            let outcome = match change.is_announced {
+                false => self.begin_exit_change(change.choice, node, directory).await,
+                true => self.finish_exit_change(change.choice, node, directory).await,
+            };
+            if outcome.is_ok() && !change.is_announced {
+                self.exit_change = Some(ExitChange { is_announced: true, ..change });
+                return Some(HostOutput::ExitChanged);
+            }
+            let is_half_done = change.is_announced && outcome.is_err();
+            let _caller_may_be_gone = change.done.send(outcome);
+            self.is_outdated = true;
+            if is_half_done {
+                self.resume_exit(node);
+                return Some(HostOutput::ExitChanged);
+            }
+        }
+        if std::mem::take(&mut self.has_new_dns_entries) {
+            self.is_outdated |= self.desired.names.refresh_entries(node);
+        }
+        if self.is_outdated {
+            self.reconcile(node, directory).await;
+        }
+        let addresses = std::mem::take(&mut self.has_new_addresses).then(|| node.naming().host_addresses());
+        let addresses = addresses.filter(|addresses| *addresses != self.desired.interface.addresses)?;
+        self.readdress(addresses, node, directory).await;
+        Some(HostOutput::Readdressed)
+    }
+
+    /// Waits until [`Self::repair`] may have work. Cancel-safe.
+    pub(crate) async fn changed(&mut self) {
+        self.host.changed().await;
+    }
+
+    /// Restores the settings that other programs have changed.
+    pub(crate) async fn repair(&mut self, node: &mut Node, directory: &StateDirectory) {
+        self.host.repair(directory).await;
+        let status = self.host.status();
+        // Without the redirects, the DNS server must move to port 53.
+        self.is_outdated |= self.redirects_ports && !status.redirects_ports;
+        self.redirects_ports = status.redirects_ports;
+        self.desired.names.forwarding.serve_host(status.sends_all_queries);
+        self.desired.names.forwarding.set_confines_names(status.confines_names);
+        self.report_ipv6(node);
+    }
+
+    /// Gives the host the desired state.
+    pub(super) async fn reconcile(&mut self, node: &Node, directory: &StateDirectory) {
+        self.is_outdated = false;
+        self.desired.names.refresh_entries(node);
+        loop {
+            let _shown_in_status = self.host.apply(&self.desired.state(), directory).await;
+            let status = self.host.status();
+            self.redirects_ports = status.redirects_ports;
+            let Desired { names, interface, routes, .. } = &mut self.desired;
+            names.forwarding.serve_host(status.sends_all_queries);
+            names.forwarding.set_confines_names(status.confines_names);
+            // The server gives up its redirects only once, so there are at most two rounds.
+            if status.redirects_ports || !names.bind_directly(node.claims(), &interface.addresses) {
+                return;
+            }
+            routes.port_redirects.clear();
+        }
+    }
+
+    /// Closes the kill switch first, so that nothing leaks if a later step fails. Without a choice, restores DNS first.
+    async fn begin_exit_change(
+        &mut self,
+        choice: Option<Choice>,
+        node: &mut Node,
+        directory: &StateDirectory,
+    ) -> Result<(), RequestError> {
+        if let Some(choice) = choice {
+            let state = self.desired.state();
+            self.desired.exit.close(choice, state, &mut *self.host, directory).await?;
+        } else {
+            self.desired.names.forwarding.set_exit_servers(None);
+            self.desired.names.resolves_all_names = false;
+            self.reconcile(node, directory).await;
+        }
+        node.naming_mut().handle_exit(choice.map(|choice| choice.node));
+        Ok(())
+    }
+
+    /// Changes the routes. Then sends DNS queries to the exit or, without a choice, opens the kill switch.
+    async fn finish_exit_change(
+        &mut self,
+        choice: Option<Choice>,
+        node: &Node,
+        directory: &StateDirectory,
+    ) -> Result<(), RequestError> {
+        self.desired.routes.exit_bypass = choice.and(self.desired.exit.bypass());
+        self.reconcile(node, directory).await;
+        if choice.is_none() {
+            // If this fails, the desired state still has the kill switch, so it closes again.
+            return self.desired.exit.open(&mut *self.host, directory).await;
+        }
+        self.refresh_exit_servers(node);
+        self.desired.names.resolves_all_names = true;
+        self.reconcile(node, directory).await;
+        Ok(())
+    }
+
+    /// Makes the Node, the routes and DNS follow the saved choice of an exit.
+    pub(super) fn resume_exit(&mut self, node: &mut Node) {
+        let choice = self.desired.exit.choice();
+        node.naming_mut().handle_exit(choice.map(|choice| choice.node));
+        self.desired.routes.exit_bypass = self.desired.exit.bypass();
+        self.desired.names.resolves_all_names = choice.is_some();
+        self.refresh_exit_servers(node);
+    }
+
+    /// Follows a change of the mesh addresses, by an admin or because this machine's other networks have changed.
+    async fn readdress(&mut self, addresses: HostAddresses, node: &Node, directory: &StateDirectory) {
+        let has_other_zones = addresses.ceded != self.desired.interface.addresses.ceded;
+        self.desired.interface.addresses = addresses;
+        // The DNS server can bind only addresses that the interface has.
+        self.reconcile(node, directory).await;
+        if has_other_zones {
+            self.stop_names(directory).await;
+            self.start_names(node);
+        } else {
+            self.desired.names.rebind(node.claims(), &self.desired.interface.addresses);
+            self.refresh_dns_clients(node);
+        }
+        self.reconcile(node, directory).await;
+    }
+
+    pub(super) fn start_names(&mut self, node: &Node) {
+        self.desired.names.start(node.claims(), &self.desired.interface.addresses);
+        self.refresh_dns_clients(node);
+    }
+
+    /// Restores the host's resolver while the server still answers, then stops the server.
+    pub(super) async fn stop_names(&mut self, directory: &StateDirectory) {
+        let state = HostState { dns: None, ..self.desired.state() };
+        let _shown_in_status = self.host.apply(&state, directory).await;
+        self.desired.names.stop();
+    }
+
+    /// Without IPv6, the Node tells its peers to use only its IPv4 mesh address.
+    pub(super) fn report_ipv6(&mut self, node: &mut Node) {
+        let is_ipv4_only = self.host.status().is_ipv4_only;
+        if std::mem::replace(&mut self.is_ipv4_only, is_ipv4_only) != is_ipv4_only {
+            node.peering_mut().handle_ipv4_only(is_ipv4_only, clock::now());
+            let state = if is_ipv4_only { "off" } else { "on" };
+            tracing::info!("IPv6 is switched {state} on this machine");
+        }
+    }
+}

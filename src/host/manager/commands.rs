@@ -1,0 +1,102 @@
+//! The user's requests about routes and exits.
+
+use super::ExitChange;
+use super::HostManager;
+use crate::host::RequestError;
+use crate::host::exit::Choice;
+use crate::host::name_service::{self};
+use crate::store::StateDirectory;
+use overlay::{Node, Selected};
+use platform::host::{Feature, Host, everything};
+use platform::listeners::{self, IncomingConnection};
+use platform::underlay::Underlay;
+use std::net::SocketAddr;
+use tokio::sync::oneshot;
+use wire::record::AdvertisedRoute;
+
+impl HostManager {
+    /// Advertises a subnet, if this machine can forward to it.
+    pub fn advertise(
+        &mut self,
+        offer: AdvertisedRoute,
+        node: &mut Node,
+        directory: &StateDirectory,
+    ) -> Result<(), RequestError> {
+        self.require(Feature::Forwarding)?;
+        self.offers.advertise(offer, node, directory)
+    }
+
+    /// Starts or stops advertising this machine as an exit.
+    pub fn offer_exit(
+        &mut self,
+        is_offered: bool,
+        node: &mut Node,
+        directory: &StateDirectory,
+    ) -> Result<(), RequestError> {
+        if is_offered {
+            self.require(Feature::Forwarding)?;
+        }
+        if is_offered && self.desired.exit.is_closed() {
+            return Err(RequestError::UsesExit);
+        }
+        let expected = SocketAddr::new(node.claims().ipv4.addr().into(), name_service::PORT);
+        if is_offered && !self.name_service().is_some_and(|names| names.listen.contains(&expected)) {
+            return Err(RequestError::NoDnsServer);
+        }
+        let has_ipv6 = self.host.status().can_forward_ipv6;
+        let families =
+            everything().into_iter().filter(|any| is_offered && (any.addr().is_ipv4() || has_ipv6));
+        self.offers.set_exit(families, node, directory)?;
+        self.refresh_dns_clients(node);
+        Ok(())
+    }
+
+    /// Requests a change to the exit that `selector` names, or to none. Returns that exit. `done` receives the outcome
+    /// after the change.
+    pub fn use_exit(
+        &mut self,
+        selector: Option<&str>,
+        allow_lan: bool,
+        done: oneshot::Sender<Result<(), RequestError>>,
+        node: &Node,
+    ) -> Result<Option<Selected>, RequestError> {
+        if selector.is_some() {
+            self.require(Feature::KillSwitch)?;
+        }
+        if selector.is_some() && self.is_exit() {
+            return Err(RequestError::IsExit);
+        }
+        let selected = selector.map(|selector| node.naming().select_exit(selector)).transpose()?;
+        let choice = selected.as_ref().map(|selected| Choice { node: selected.node, allow_lan });
+        self.exit_change = Some(ExitChange { choice, is_announced: false, done });
+        Ok(selected)
+    }
+
+    fn require(&self, feature: Feature) -> Result<(), RequestError> {
+        self.host.refusal(feature).map_or(Ok(()), |reason| Err(RequestError::Unsupported(reason)))
+    }
+
+    /// Checks that an exit would cut no connection that has come in from outside the mesh, such as the owner's login.
+    ///
+    /// # Errors
+    /// [`RequestError::CutsConnection`], which names one of them.
+    pub fn check_incoming(&self, allow_lan: bool) -> Result<(), RequestError> {
+        if self.desired.names.is_userspace() {
+            return Ok(());
+        }
+        let own = &self.desired.interface.addresses.own;
+        let exit = &self.desired.exit;
+        let is_cut = |IncomingConnection { local, remote }: &IncomingConnection| {
+            let uses_mesh = own.iter().any(|own| own.addr() == local.ip() || own.contains(&remote.ip()));
+            let is_internal = local.ip().is_loopback() || remote.ip() == local.ip();
+            !uses_mesh && !is_internal && exit.would_cut(remote.ip(), allow_lan)
+        };
+        // A system that cannot list its sockets can still use an exit.
+        let incoming = listeners::incoming().unwrap_or_default();
+        let Some(cut) = incoming.into_iter().filter(is_cut).min_by_key(|it| it.local.port()) else {
+            return Ok(());
+        };
+        let is_on_lan = !exit.would_cut(cut.remote.ip(), true);
+        Err(RequestError::CutsConnection { from: cut.remote.ip(), port: cut.local.port(), is_on_lan })
+    }
+}
