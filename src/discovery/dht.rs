@@ -33,7 +33,7 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// Settings of the client.
 #[derive(Debug, Clone)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// DHT nodes for the bootstrap. `None` stands for BitTorrent's well-known ones.
     pub bootstrap: Option<Vec<HostPort>>,
     /// Remembered DHT nodes, also used for the bootstrap. Only the first eight are used.
@@ -44,7 +44,7 @@ pub struct Settings {
 
 /// An event of the client. All of its content comes from unauthenticated sources. It contains secret seeds, so it must not
 /// be logged.
-pub enum Event {
+pub(crate) enum Event {
     /// A result or a change of state. Values and peers are reported as soon as one DHT node returns them, each only once
     /// per command.
     ForNode(DhtEvent),
@@ -56,7 +56,7 @@ pub enum Event {
 
 /// A running client. Dropping it stops the client.
 #[derive(Debug)]
-pub struct Dht {
+pub(crate) struct Dht {
     commands: mpsc::Sender<DhtRequest>,
     events: mpsc::Receiver<Event>,
     _task: Task,
@@ -66,7 +66,7 @@ impl Dht {
     /// Starts the client as a task of the current tokio runtime. This cannot fail: on an error, the client reports that
     /// it is not bootstrapped, and retries.
     #[must_use]
-    pub fn start(mut settings: Settings) -> Self {
+    pub(crate) fn start(mut settings: Settings) -> Self {
         settings.contacts.truncate(CONTACTS_MAX);
         let (commands, queued) = mpsc::channel(COMMANDS_MAX);
         let (to_control, events) = mpsc::channel(EVENTS_MAX);
@@ -76,13 +76,13 @@ impl Dht {
     }
 
     /// Starts an operation. Its results arrive as events. Returns `false` if the queue is full.
-    pub fn command(&self, command: DhtRequest) -> bool {
+    pub(crate) fn command(&self, command: DhtRequest) -> bool {
         let queued = self.commands.try_send(command);
         queued.inspect_err(|_| tracing::debug!("the DHT client is overloaded")).is_ok()
     }
 
     /// Waits for the next event. Cancel-safe.
-    pub async fn next(&mut self) -> Event {
+    pub(crate) async fn next(&mut self) -> Event {
         match self.events.recv().await {
             Some(event) => event,
             // The actor only ends if it is aborted or panics. In both cases there are no more events.

@@ -4,5 +4,5 @@
 //! seeds and members; LAN multicast is in `io`. All results come from unauthenticated sources: they are candidates to try, never
 //! facts.
 
-pub mod dht;
-pub mod seeds;
+pub(crate) mod dht;
+pub(crate) mod seeds;

@@ -34,7 +34,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 ///
 /// # Errors
 /// The resolver's error, or `TimedOut`.
-pub async fn lookup(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
+pub(crate) async fn lookup(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if let Some(address) = host.address() {
         return Ok(vec![SocketAddr::new(address, host.port)]);
     }

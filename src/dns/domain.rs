@@ -10,7 +10,7 @@ use super::limits::SUFFIX_LENGTH_MAX;
 
 /// The domain that a network answers for. Queries for all other names are refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Domain {
+pub(crate) struct Domain {
     apex: Name,
     v4: Ipv4Net,
     v6: Ipv6Net,
@@ -20,7 +20,7 @@ pub struct Domain {
 
 /// Why a suffix cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DomainError {
+pub(crate) enum DomainError {
     /// A label of the suffix is invalid.
     #[error(
         "`{suffix}` is not a valid suffix for names: {reason}. Use labels separated by dots, such as `internal`"
@@ -41,7 +41,12 @@ impl Domain {
     ///
     /// # Errors
     /// [`DomainError`].
-    pub fn new(network: &wire::Name, suffix: &str, v4: Ipv4Net, v6: Ipv6Net) -> Result<Self, DomainError> {
+    pub(crate) fn new(
+        network: &wire::Name,
+        suffix: &str,
+        v4: Ipv4Net,
+        v6: Ipv6Net,
+    ) -> Result<Self, DomainError> {
         let suffix = suffix.strip_suffix('.').unwrap_or(suffix);
         if suffix.len() > SUFFIX_LENGTH_MAX {
             return Err(DomainError::TooLong(suffix.to_owned()));
@@ -56,13 +61,13 @@ impl Domain {
     /// Leaves these parts of the ranges to other networks: no answer contains their addresses, and their reverse names
     /// are not ours.
     #[must_use]
-    pub fn without(self, ceded: Vec<IpNet>) -> Self {
+    pub(crate) fn without(self, ceded: Vec<IpNet>) -> Self {
         Self { ceded, ..self }
     }
 
     /// `<network>.<suffix>`, without a dot at the end.
     #[must_use]
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         self.apex.to_ascii().trim_end_matches('.').to_owned()
     }
 
@@ -105,7 +110,7 @@ impl Domain {
 /// The loopback address at which a network's names are answered. It is derived from the network's id, so that several
 /// networks on one machine do not collide.
 #[must_use]
-pub fn loopback_address(network: &NetworkId) -> Ipv4Addr {
+pub(crate) fn loopback_address(network: &NetworkId) -> Ipv4Addr {
     let [high, low, ..] = network.0;
     // Avoids the first and last address of a /24, which some programs take for a network or broadcast address.
     Ipv4Addr::new(127, 77, high, low.clamp(1, 254))

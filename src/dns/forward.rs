@@ -64,7 +64,7 @@ pub(super) use foreign::may_leave;
 /// Which sources we forward for, and to which upstreams. Clones share their state, which survives a restart of the
 /// server.
 #[derive(Debug, Clone)]
-pub struct Forwarding(Arc<Inner>);
+pub(crate) struct Forwarding(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -119,7 +119,7 @@ impl Forwarding {
 
     /// Replaces the permitted prefixes. They never include the addresses that we listen on, and include loopback
     /// addresses only if the prefix itself is a loopback one.
-    pub fn permit(&self, prefixes: &[IpNet]) {
+    pub(crate) fn permit(&self, prefixes: &[IpNet]) {
         self.0.permitted.store(Arc::new(prefixes.to_vec()));
     }
 
@@ -139,12 +139,12 @@ impl Forwarding {
 
     /// Forwards all queries to the exit's DNS servers at these addresses, including this machine's own. `None` ends
     /// this.
-    pub fn set_exit_servers(&self, exit: Option<Vec<SocketAddr>>) {
+    pub(crate) fn set_exit_servers(&self, exit: Option<Vec<SocketAddr>>) {
         self.0.exit.store(exit.map(Arc::new));
     }
 
     /// Sets whether to forward this machine's own queries, for any name, to the servers that it used before us.
-    pub fn serve_host(&self, serves_host: bool) {
+    pub(crate) fn serve_host(&self, serves_host: bool) {
         self.0.serves_host.store(serves_host, Relaxed);
     }
 

@@ -42,7 +42,7 @@ mod counters;
 mod domain;
 mod forward;
 #[doc(hidden)]
-pub mod fuzz;
+pub(crate) mod fuzz;
 mod limits;
 pub(crate) mod local_servers;
 mod message;
@@ -79,8 +79,8 @@ use server::{Job, Listening, Server, Sockets};
 
 pub use authority::is_answerable;
 pub use counters::Counters;
-pub use domain::{Domain, loopback_address};
-pub use forward::Forwarding;
+pub(crate) use domain::{Domain, loopback_address};
+pub(crate) use forward::Forwarding;
 pub(crate) use limits::LOOKUPS_MAX;
 pub(crate) use resolver::{Resolver, ShortNames};
 pub(crate) use rules::{Rules, Servers};
@@ -97,7 +97,7 @@ pub struct LookupRequest {
 
 /// The running DNS server. Dropping it stops the server.
 #[derive(Debug)]
-pub struct Dns {
+pub(crate) struct Dns {
     listening: watch::Sender<Listening>,
     /// The addresses that are served on a userspace stack.
     on_stack: Vec<SocketAddr>,
@@ -115,7 +115,7 @@ impl Dns {
     ///
     /// # Errors
     /// If the runtime or the thread cannot be created.
-    pub fn start(
+    pub(crate) fn start(
         zone: Arc<ArcSwap<Zone>>,
         domain: Domain,
         lookups: mpsc::Sender<LookupRequest>,
@@ -151,7 +151,7 @@ impl Dns {
     ///
     /// With `is_redirected`, the server binds other ports instead, and queries must be redirected as listed in
     /// [`Dns::port_redirects`].
-    pub fn rebind(&mut self, addresses: impl IntoIterator<Item = SocketAddr>, is_redirected: bool) {
+    pub(crate) fn rebind(&mut self, addresses: impl IntoIterator<Item = SocketAddr>, is_redirected: bool) {
         self.problems.clear();
         let mut listening = Listening::new();
         for address in addresses.into_iter().collect::<BTreeSet<_>>() {
@@ -205,7 +205,7 @@ impl Dns {
 
     /// The redirects that queries need to reach us.
     #[must_use]
-    pub fn port_redirects(&self) -> Vec<PortRedirect> {
+    pub(crate) fn port_redirects(&self) -> Vec<PortRedirect> {
         let listening = self.listening.borrow();
         let all = listening.iter().map(|(asked, sockets)| PortRedirect { asked: *asked, port: sockets.port });
         all.filter(|redirect| redirect.port != redirect.asked.port()).collect()
@@ -213,24 +213,24 @@ impl Dns {
 
     /// The addresses at which names are answered.
     #[must_use]
-    pub fn addresses(&self) -> Vec<SocketAddr> {
+    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         self.listening.borrow().keys().chain(&self.on_stack).copied().collect()
     }
 
     /// The addresses that could not be bound.
     #[must_use]
-    pub fn problems(&self) -> &[Problem] {
+    pub(crate) fn problems(&self) -> &[Problem] {
         &self.problems
     }
 
     /// The counters since the start.
     #[must_use]
-    pub fn counters(&self) -> Counters {
+    pub(crate) fn counters(&self) -> Counters {
         *lock(&self.counters)
     }
 
     /// Stops the server. Returns when its sockets are closed.
-    pub fn shutdown(self) {
+    pub(crate) fn shutdown(self) {
         let Self { listening, thread, .. } = self;
         drop(listening);
         if thread.join().is_err() {

@@ -10,7 +10,6 @@ use crate::worker::vwire_devices::InternetAccess;
 use anyhow::Result;
 use overlay::{InviteRequest, Node};
 use platform::clock;
-use platform::underlay::Underlay;
 use std::net::IpAddr;
 use wire::Invite;
 

@@ -148,7 +148,10 @@ impl Discovery {
                 }
                 node.peering_mut().handle_dht(event, now);
             }
-            DiscoveryEvent::Dht(dht::Event::Announced(_) | dht::Event::LookupEnded) => {}
+            DiscoveryEvent::Dht(dht::Event::Announced(is_accepted)) => {
+                tracing::debug!(is_accepted, "announced this node in the DHT")
+            }
+            DiscoveryEvent::Dht(dht::Event::LookupEnded) => {}
         }
         if let Some(contacts) = self.contacts_to_save(now)
             && let Err(error) = state::save_dht(directory, contacts)

@@ -27,7 +27,7 @@ pub fn was_userspace(state_dir: &Path) -> bool {
 ///
 /// # Errors
 /// If it is in another network, or cannot be read.
-pub fn check_member_of(state_dir: &Path, invite: &Invite) -> anyhow::Result<()> {
+pub(crate) fn check_member_of(state_dir: &Path, invite: &Invite) -> anyhow::Result<()> {
     let Some(network) = state::peek_network(state_dir) else {
         anyhow::bail!(
             "cannot read the membership in {}: run `hopmesh doctor` as its owner",
@@ -43,7 +43,11 @@ pub fn check_member_of(state_dir: &Path, invite: &Invite) -> anyhow::Result<()> 
 /// # Errors
 /// When there is no membership, when this machine holds the root key and `force` is not set, or when a file cannot be
 /// removed.
-pub async fn leave_offline(machine: &mut dyn Host, state_dir: &Path, force: bool) -> anyhow::Result<()> {
+pub(crate) async fn leave_offline(
+    machine: &mut dyn Host,
+    state_dir: &Path,
+    force: bool,
+) -> anyhow::Result<()> {
     if !state_dir.exists() {
         anyhow::bail!("this machine is not a member: there is no state in {}", state_dir.display());
     }

@@ -67,7 +67,7 @@ impl StartParams {
 }
 
 /// The mesh interface.
-pub struct Interface<D> {
+pub(crate) struct Interface<D> {
     /// The device that carries its packets.
     pub device: D,
     /// The system's index for it; 0 if the system does not know the device.
@@ -79,7 +79,7 @@ pub struct Interface<D> {
 impl Interface<StackDevice> {
     /// The interface of a node without privileges. Its host must be [`Stack::host`].
     #[must_use]
-    pub fn userspace(device: StackDevice, stack: Stack) -> Self {
+    pub(crate) fn userspace(device: StackDevice, stack: Stack) -> Self {
         Self { device, index: 0, network: net::Network::Stack(stack) }
     }
 }
@@ -89,7 +89,7 @@ impl Interface<Tun> {
     ///
     /// # Errors
     /// If its name is too long or in use, or this process may not create one.
-    pub fn tun(settings: &config::Settings, network: &Name) -> Result<Self> {
+    pub(crate) fn tun(settings: &config::Settings, network: &Name) -> Result<Self> {
         let queues = Queues::for_workers(worker::count(settings.interface.workers));
         let device = Tun::create(&interface_name(settings, network)?, queues)?;
         Ok(Self { index: device.index(), device, network: net::Network::System })
@@ -97,7 +97,7 @@ impl Interface<Tun> {
 }
 
 /// The first step of a start: the state directory is locked, and the sockets and the device exist.
-pub struct Opened<D> {
+pub(crate) struct Opened<D> {
     params: StartParams,
     directory: StateDirectory,
     loaded: Option<Loaded>,
@@ -109,7 +109,7 @@ pub struct Opened<D> {
 }
 
 /// The second step: the machine is a member of a network, so a [`Driver`](super::Driver) can start.
-pub struct Member<D> {
+pub(crate) struct Member<D> {
     /// Whether this start has created the network.
     pub is_new: bool,
     pub(super) directory: StateDirectory,
@@ -127,7 +127,7 @@ impl<D: Device> Opened<D> {
     ///
     /// # Errors
     /// Every reason why a node cannot run here, as one sentence that says what to do.
-    pub async fn open(
+    pub(crate) async fn open(
         params: StartParams,
         mut host: Box<dyn Host>,
         create_interface: impl FnOnce(&config::Settings, &Name) -> Result<Interface<D>>,
@@ -164,7 +164,7 @@ impl<D: Device> Opened<D> {
     ///
     /// # Errors
     /// If the invite's admin refuses or does not answer, or the membership cannot be saved.
-    pub async fn become_member(self, mut on_progress: impl FnMut(&Progress)) -> Result<Member<D>> {
+    pub(crate) async fn become_member(self, mut on_progress: impl FnMut(&Progress)) -> Result<Member<D>> {
         let Self { params, directory, loaded, network_name, mut udp, interface, underlay, host } = self;
         let invite = params.invite().cloned();
         let name = interface.device.name().to_owned();

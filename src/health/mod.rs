@@ -34,7 +34,7 @@ pub(crate) use listeners::{Listener, Listeners};
 
 /// The result of a health check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Verdict {
+pub(crate) struct Verdict {
     /// The service that was checked.
     pub identity: Identity,
     /// Whether the instance is healthy.
@@ -43,7 +43,7 @@ pub struct Verdict {
 
 /// All health checks of a node. Dropping it stops them.
 #[derive(Debug)]
-pub struct Checker {
+pub(crate) struct Checker {
     running: BTreeMap<Identity, (Arc<Check>, Task)>,
     shared: Arc<Shared>,
     verdicts: mpsc::Receiver<(u32, Verdict)>,
@@ -89,7 +89,7 @@ enum CheckTarget {
 impl Checker {
     /// Creates a checker without checks. Later checks connect to targets through `dialer`.
     #[must_use]
-    pub fn new(dialer: UpstreamDialer) -> Self {
+    pub(crate) fn new(dialer: UpstreamDialer) -> Self {
         Self::every(CHECK_INTERVAL, dialer)
     }
 
@@ -103,7 +103,7 @@ impl Checker {
     /// Replaces the set of checked services. New and changed ones are checked immediately; checks of services that
     /// are no longer listed stop. A service without a target is checked at its `addresses`. Must run on a tokio runtime
     /// with I/O and time enabled.
-    pub fn keep<'a>(
+    pub(crate) fn keep<'a>(
         &mut self,
         published_services: impl Iterator<Item = &'a PublishedService>,
         addresses: impl Fn(&PublishedService) -> Vec<IpAddr>,
@@ -127,18 +127,18 @@ impl Checker {
     }
 
     /// Discards the state of a service. The next [`Checker::keep`] checks it again immediately.
-    pub fn forget(&mut self, identity: &Identity) {
+    pub(crate) fn forget(&mut self, identity: &Identity) {
         self.running.remove(identity);
     }
 
     /// One problem for each service that fails its check, except those of guests.
-    pub fn problems(&self) -> impl Iterator<Item = Problem> {
+    pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
         let checks = self.running.values().map(|(check, _)| check).filter(|check| !check.is_guest);
         checks.filter_map(|check| lock(&check.problem).clone())
     }
 
     /// Returns the next verdict. Cancel-safe.
-    pub async fn next(&mut self) -> Verdict {
+    pub(crate) async fn next(&mut self) -> Verdict {
         loop {
             let (number, verdict) = self.verdicts.recv().await.expect("`self` also holds a sender");
             if self.running.get(&verdict.identity).is_some_and(|(check, _)| check.number == number) {

@@ -25,5 +25,5 @@ pub(crate) use manager::{HostOutput, HostParams};
 pub use name_service::NameServiceView;
 pub(crate) use name_service::NameSources;
 pub(crate) use offline::{GuardedHost, give_up_system, recover, release};
-pub use offline::{close_exit, open_exit, restore_host};
+pub(crate) use offline::{close_exit, open_exit, restore_host};
 pub use routes::Offers;

@@ -46,7 +46,11 @@ impl GuardedHost {
 ///
 /// # Errors
 /// When the node is running, or a change cannot be undone.
-pub async fn restore_host(host: &mut dyn Host, state_dir: &Path, is_restart: bool) -> anyhow::Result<bool> {
+pub(crate) async fn restore_host(
+    host: &mut dyn Host,
+    state_dir: &Path,
+    is_restart: bool,
+) -> anyhow::Result<bool> {
     let Some(directory) = take_over(state_dir)? else { return Ok(false) };
     undo_changes(host, &directory, is_restart).await
 }
@@ -55,7 +59,7 @@ pub async fn restore_host(host: &mut dyn Host, state_dir: &Path, is_restart: boo
 ///
 /// # Errors
 /// When the node is running, or the kill switch cannot be opened.
-pub async fn open_exit(host: &mut dyn Host, state_dir: &Path) -> anyhow::Result<bool> {
+pub(crate) async fn open_exit(host: &mut dyn Host, state_dir: &Path) -> anyhow::Result<bool> {
     let Some(directory) = take_over(state_dir)? else { return Ok(false) };
     let mut exit = load_exit(&directory);
     let was_closed = exit.is_closed();
@@ -68,7 +72,7 @@ pub async fn open_exit(host: &mut dyn Host, state_dir: &Path) -> anyhow::Result<
 ///
 /// # Errors
 /// When the node is running, or the kill switch cannot be closed.
-pub async fn close_exit(host: &mut dyn Host, state_dir: &Path) -> anyhow::Result<bool> {
+pub(crate) async fn close_exit(host: &mut dyn Host, state_dir: &Path) -> anyhow::Result<bool> {
     if !may_be_chosen(state_dir) {
         return Ok(false);
     }

@@ -69,10 +69,10 @@ use listening::{ProxiedService, Thread};
 pub use callers::Callers;
 pub(crate) use internet::InternetGateway;
 pub use tcp::relay;
-pub use upstream::{DialError, UpstreamDialer};
+pub(crate) use upstream::{DialError, UpstreamDialer};
 
 /// Identifies a service: its name and version are unique on a node.
-pub type Identity = (Name, Option<Version>);
+pub(crate) type Identity = (Name, Option<Version>);
 
 /// Why a proxied service does not listen, with a solution.
 #[derive(Debug, thiserror::Error)]

@@ -6,7 +6,7 @@ use wire::address::BlockSize;
 use wire::limiter::PrefixLimits;
 
 /// Requested lifetime of a port mapping, as recommended by RFC 6886 section 3.3.
-pub const LEASE: Duration = Duration::from_secs(2 * 3600);
+pub(crate) const LEASE: Duration = Duration::from_secs(2 * 3600);
 /// Longest lifetime that we accept: some routers express "forever" as a number of years.
 pub(super) const LEASE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Latest time to renew a mapping, which usually happens at half its lifetime. A router that restarts loses its
@@ -43,29 +43,29 @@ pub(super) const ERROR_TEXT_LENGTH_MAX: usize = 120;
 
 /// Maximum length of a Binding request, in bytes: 576, IPv4's minimum reassembly size, less the headers (RFC 8489
 /// section 6.1). No legitimate request is longer.
-pub const STUN_REQUEST_LENGTH_MAX: usize = 548;
+pub(crate) const STUN_REQUEST_LENGTH_MAX: usize = 548;
 /// Responses to unauthenticated senders, which are STUN responses or ICMP errors. The total is at most 5 kB/s of STUN,
 /// and each member may send several requests. Households and small parts of a carrier's network stay below the limit of
 /// their block, and the victim of a forged source address receives at most 480 bytes per second.
-pub const RESPONSE_LIMITS: PrefixLimits =
+pub(crate) const RESPONSE_LIMITS: PrefixLimits =
     PrefixLimits { block: BlockSize::SITE, per_block: 10, total: 100, counters: 1024 };
 /// Unknown attributes listed in an error response: enough for diagnosis, and the response stays small.
 pub(super) const STUN_UNKNOWN_MAX: usize = 8;
 
 /// Interval of requests to the configured STUN servers: less than the 30 s after which common NATs delete a mapping.
-pub const STUN_INTERVAL: Duration = Duration::from_secs(25);
+pub(crate) const STUN_INTERVAL: Duration = Duration::from_secs(25);
 /// Delay before a request is retransmitted (RFC 8489 section 6.2.1: the RTO starts at 500 ms).
-pub const STUN_RETRANSMIT: Duration = Duration::from_millis(500);
+pub(crate) const STUN_RETRANSMIT: Duration = Duration::from_millis(500);
 /// Retransmissions of a request. After the last one, the server counts as silent until the next interval.
-pub const STUN_RETRANSMISSIONS_MAX: u8 = 2;
+pub(crate) const STUN_RETRANSMISSIONS_MAX: u8 = 2;
 /// How long the resolved addresses of a server are used.
-pub const STUN_NAME_TTL: Duration = Duration::from_secs(3600);
+pub(crate) const STUN_NAME_TTL: Duration = Duration::from_secs(3600);
 /// Addresses per server: one of each family is enough.
 pub(super) const STUN_ADDRESSES_MAX: usize = 2;
 /// Timeout for resolving the name of a server: the host's resolvers give up after about 5 s each.
 pub(super) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval at which a machine with only IPv6 looks for the NAT64 prefix. A lookup takes some 500 bytes.
-pub const NAT64_INTERVAL: Duration = Duration::from_secs(30);
+pub(crate) const NAT64_INTERVAL: Duration = Duration::from_secs(30);
 /// First pause after a lookup without a prefix. It doubles, up to [`NAT64_INTERVAL`].
-pub const NAT64_RETRY_MIN: Duration = Duration::from_secs(1);
+pub(crate) const NAT64_RETRY_MIN: Duration = Duration::from_secs(1);

@@ -4,9 +4,9 @@
 //! must never change a path, a session or the machine's settings, and must never send from the data socket: it returns
 //! the bytes to send.
 
-pub mod limits;
+pub(crate) mod limits;
 pub(crate) mod nat64;
-pub mod port_mapping;
-pub mod resolve;
-pub mod stun;
-pub mod stun_client;
+pub(crate) mod port_mapping;
+pub(crate) mod resolve;
+pub(crate) mod stun;
+pub(crate) mod stun_client;

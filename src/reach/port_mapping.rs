@@ -21,14 +21,14 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, watch};
 
-pub use report::{MappingOutcome, Report, RouterResponse};
+pub(crate) use report::{MappingOutcome, Report, RouterResponse};
 
 use super::limits::{CLOSE_WAIT, EVENTS_MAX, LEASE};
 use crate::sync::Task;
 
 /// A protocol for port mappings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Protocol {
+pub(crate) enum Protocol {
     /// The Port Control Protocol (RFC 6887).
     Pcp,
     /// The NAT Port Mapping Protocol (RFC 6886).
@@ -40,11 +40,11 @@ pub enum Protocol {
 impl Protocol {
     /// All protocols, in the order in which they are tried: the ones with the fastest and most detailed responses
     /// first.
-    pub const ALL: [Self; 3] = [Self::Pcp, Self::NatPmp, Self::Upnp];
+    pub(crate) const ALL: [Self; 3] = [Self::Pcp, Self::NatPmp, Self::Upnp];
 
     /// Display name of the protocol.
     #[must_use]
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Pcp => "PCP",
             Self::NatPmp => "NAT-PMP",
@@ -55,7 +55,7 @@ impl Protocol {
 
 /// The requested mapping.
 #[derive(Debug, Clone)]
-pub struct Params {
+pub(crate) struct Params {
     /// The UDP port of the data socket. We request the same external port, but routers may assign another.
     pub port: NonZeroU16,
     /// The requested lifetime. Routers may assign another.
@@ -67,14 +67,14 @@ pub struct Params {
 impl Params {
     /// The default parameters for `port`.
     #[must_use]
-    pub fn new(port: NonZeroU16) -> Self {
+    pub(crate) fn new(port: NonZeroU16) -> Self {
         Self { port, lease: LEASE, protocols: Protocol::ALL.to_vec() }
     }
 }
 
 /// The router, and our address on its network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct GatewayLink {
+pub(crate) struct GatewayLink {
     /// The gateway of the IPv4 default route.
     pub gateway: Ipv4Addr,
     /// Our address on the gateway's network.
@@ -83,7 +83,7 @@ pub struct GatewayLink {
 
 /// A mapping on the router.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Mapping {
+pub(crate) struct Mapping {
     /// The external address and port.
     pub external: SocketAddr,
     /// The protocol that created it.
@@ -96,14 +96,14 @@ impl Mapping {
     /// Whether the external address is not public, so there is another NAT in front of the router. The mapping is still
     /// useful for peers behind that same NAT.
     #[must_use]
-    pub fn is_behind_another_nat(&self) -> bool {
+    pub(crate) fn is_behind_another_nat(&self) -> bool {
         !report::is_public(self.external.ip())
     }
 }
 
 /// An event for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Event {
+pub(crate) enum Event {
     /// There is a mapping: a new or renewed one, or one with a changed address or port.
     Mapped(Mapping),
     /// The mapping no longer exists.
@@ -115,7 +115,7 @@ pub enum Event {
 /// Handle of the actor. Dropping it stops the actor immediately and lets the mapping expire; to release it, use
 /// [`PortMapping::close`].
 #[derive(Debug)]
-pub struct PortMapping {
+pub(crate) struct PortMapping {
     network: watch::Sender<Option<GatewayLink>>,
     /// Closing this makes the actor release the mapping and stop.
     events: mpsc::Receiver<Event>,
@@ -126,7 +126,7 @@ impl PortMapping {
     /// Starts the actor as a task of the current tokio runtime, which needs time and I/O enabled. It sends nothing
     /// until it knows the network.
     #[must_use]
-    pub fn start(params: Params) -> Self {
+    pub(crate) fn start(params: Params) -> Self {
         let (network, network_updates) = watch::channel(None);
         let (events_out, events) = mpsc::channel(EVENTS_MAX);
         Self { network, events, task: Task(tokio::spawn(actor::run(params, network_updates, events_out))) }
@@ -135,12 +135,12 @@ impl PortMapping {
     /// Sets the network. Call this at the start and after each change of addresses or routes, with `None` if there is
     /// no IPv4 default route. If the network looks the same, the actor still checks the mapping, within limits: it may
     /// be a different network.
-    pub fn set_network(&self, network: Option<GatewayLink>) {
+    pub(crate) fn set_network(&self, network: Option<GatewayLink>) {
         self.network.send_replace(network);
     }
 
     /// Waits for the next event. Cancel-safe.
-    pub async fn next_event(&mut self) -> Event {
+    pub(crate) async fn next_event(&mut self) -> Event {
         match self.events.recv().await {
             Some(event) => event,
             // The task ends before its handle only if it panics, which is logged.
@@ -149,7 +149,7 @@ impl PortMapping {
     }
 
     /// Releases the mapping and stops the actor. Takes at most 2 s, or 4 s if a request is in progress.
-    pub async fn close(mut self) {
+    pub(crate) async fn close(mut self) {
         self.events.close();
         // Twice: for a request in progress, and for the release.
         let _late = tokio::time::timeout(CLOSE_WAIT * 2, &mut self.task.0).await;

@@ -8,7 +8,7 @@ use super::limits::RESOLVE_TIMEOUT;
 /// time.
 ///
 /// The lookup runs on a thread of the runtime, and may continue there after a timeout.
-pub async fn resolve(name: &str) -> Vec<SocketAddr> {
+pub(crate) async fn resolve(name: &str) -> Vec<SocketAddr> {
     match tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(name)).await {
         Ok(Ok(addresses)) => addresses.collect(),
         Ok(Err(_)) | Err(_) => Vec::new(),

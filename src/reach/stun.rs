@@ -42,20 +42,20 @@ const SOFTWARE_NAME: &[u8] = b"hopmesh ";
 
 /// Whether a datagram is a STUN message and not one of ours. Cheap enough for the workers to check every datagram.
 #[must_use]
-pub fn looks_like_stun(datagram: &[u8]) -> bool {
+pub(crate) fn looks_like_stun(datagram: &[u8]) -> bool {
     datagram.len() >= HEADER_LENGTH && datagram[0] <= 1 && datagram[4..8] == MAGIC_COOKIE
 }
 
 /// A full budget for responses to unauthenticated senders.
 #[must_use]
-pub fn budget() -> PrefixLimiter {
+pub(crate) fn budget() -> PrefixLimiter {
     PrefixLimiter::new(RESPONSE_LIMITS, platform::entropy::seed())
 }
 
 /// The response to a Binding request from `from`. Send it there from the socket that received the request. Returns
 /// `None` if the datagram is not a valid request or the budget is used up.
 #[must_use]
-pub fn answer(
+pub(crate) fn answer(
     datagram: &[u8],
     from: SocketAddr,
     budget: &mut PrefixLimiter,
@@ -109,14 +109,14 @@ pub fn request(transaction: [u8; 12]) -> Vec<u8> {
 
 /// The transaction id of a Binding response, which identifies the request. Returns `None` for other datagrams.
 #[must_use]
-pub fn response_transaction(datagram: &[u8]) -> Option<[u8; 12]> {
+pub(crate) fn response_transaction(datagram: &[u8]) -> Option<[u8; 12]> {
     let is_response = looks_like_stun(datagram) && datagram[0] == 1 && is_length_right(datagram);
     if is_response { datagram[8..HEADER_LENGTH].try_into().ok() } else { None }
 }
 
 /// The address at which a server sees us. Returns `None` unless this is a success response to `transaction`.
 #[must_use]
-pub fn parse_response(datagram: &[u8], transaction: [u8; 12]) -> Option<SocketAddr> {
+pub(crate) fn parse_response(datagram: &[u8], transaction: [u8; 12]) -> Option<SocketAddr> {
     if response_transaction(datagram)? != transaction {
         return None;
     }

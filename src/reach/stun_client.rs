@@ -17,7 +17,7 @@ use platform::entropy;
 
 /// An action for the driver, returned by [`StunClient::poll_output`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Output {
+pub(crate) enum Output {
     /// Resolve this `host:port` and pass the result to [`StunClient::handle_resolved`], even if it is empty.
     Resolve(String),
     /// Send this from the data socket of the address family.
@@ -47,7 +47,7 @@ pub enum Output {
 
 /// The state of the queries to all configured servers.
 #[derive(Debug)]
-pub struct StunClient {
+pub(crate) struct StunClient {
     servers: Vec<Server>,
     outputs: VecDeque<Output>,
 }
@@ -83,7 +83,7 @@ impl StunClient {
     /// Creates a client for the configured servers, each `host:port`. It queries them immediately. Without servers, it
     /// has nothing to do.
     #[must_use]
-    pub fn new(servers: &[String], now: Instant) -> Self {
+    pub(crate) fn new(servers: &[String], now: Instant) -> Self {
         let server = |name: &String| Server {
             name: name.clone(),
             addresses: Vec::new(),
@@ -94,7 +94,7 @@ impl StunClient {
     }
 
     /// Takes the addresses of a server's name.
-    pub fn handle_resolved(&mut self, name: &str, addresses: &[SocketAddr], now: Instant) {
+    pub(crate) fn handle_resolved(&mut self, name: &str, addresses: &[SocketAddr], now: Instant) {
         let resolving =
             |server: &&mut Server| server.name == name && matches!(server.state, ServerState::Resolving);
         for server in self.servers.iter_mut().filter(resolving) {
@@ -113,7 +113,7 @@ impl StunClient {
     }
 
     /// Takes a STUN datagram from the data socket. Returns `false` if it is not a response to one of our requests.
-    pub fn handle_datagram(&mut self, from: SocketAddr, datagram: &[u8]) -> bool {
+    pub(crate) fn handle_datagram(&mut self, from: SocketAddr, datagram: &[u8]) -> bool {
         let Some(transaction) = stun::response_transaction(datagram) else { return false };
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
         for server in &mut self.servers {
@@ -131,7 +131,7 @@ impl StunClient {
     }
 
     /// Queries all servers immediately, after the machine's addresses or routes have changed.
-    pub fn handle_network_change(&mut self, now: Instant) {
+    pub(crate) fn handle_network_change(&mut self, now: Instant) {
         for server in self.servers.iter_mut().filter(|server| !matches!(server.state, ServerState::Resolving))
         {
             server.state = ServerState::Idle(now);
@@ -139,7 +139,7 @@ impl StunClient {
     }
 
     /// The next action.
-    pub fn poll_output(&mut self, now: Instant) -> Output {
+    pub(crate) fn poll_output(&mut self, now: Instant) -> Output {
         if self.outputs.is_empty() {
             for server in &mut self.servers {
                 server.advance(&mut self.outputs, now);

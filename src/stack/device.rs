@@ -18,7 +18,7 @@ use crate::sync::Task;
 
 /// The node's end of a [`Stack`].
 #[derive(Debug)]
-pub struct StackDevice {
+pub(crate) struct StackDevice {
     stack: Stack,
     /// Joins the parts of a superpacket.
     joined: RefCell<Vec<u8>>,

@@ -39,17 +39,17 @@ use crate::sync::{Task, lock, sleep_until};
 use limits::{CLOSE_POLL_INTERVAL, CLOSE_TIMEOUT, QUEUED_LENGTH_MAX};
 use ports::Binding;
 
-pub use device::StackDevice;
-pub use host::Route;
-pub use tcp::{Incoming, TcpListener, TcpStream};
-pub use udp::UdpSocket;
+pub(crate) use device::StackDevice;
+pub(crate) use host::Route;
+pub(crate) use tcp::{Incoming, TcpListener, TcpStream};
+pub(crate) use udp::UdpSocket;
 
 /// Creates a stack, and the device through which a node carries its packets. Dropping the device stops the stack: all
 /// sockets then fail. Must be called in a tokio runtime.
 ///
 /// # Errors
 /// When the process has no free descriptors.
-pub fn open() -> io::Result<(StackDevice, Stack)> {
+pub(crate) fn open() -> io::Result<(StackDevice, Stack)> {
     let stack = Stack(Arc::new(Shared {
         state: Mutex::default(),
         wake: Wake::new()?,

@@ -20,7 +20,7 @@ use super::ports::{self, Binding, Ports};
 use super::{Ends, icmp};
 use connection::{Connection, is_opening, refuse};
 
-pub use stream::{Incoming, TcpListener, TcpStream};
+pub(crate) use stream::{Incoming, TcpListener, TcpStream};
 
 /// Bytes that are kept of a SYN: the longest headers of IPv4 and TCP. Data in a SYN needs TCP Fast Open.
 const SYN_LENGTH_MAX: usize = 120;

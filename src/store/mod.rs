@@ -19,15 +19,15 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-pub use directory::StateDirectory;
-pub use error::StoreError;
+pub(crate) use directory::StateDirectory;
+pub(crate) use error::StoreError;
 pub use frame::Damage;
 pub use journal::open_journal;
 pub(crate) use memory::IN_MEMORY;
 pub use survey::{Found, survey};
 
 /// Maximum content of a file, in bytes. No node comes close to it, and a file of this size can still be read quickly.
-pub const CONTENT_SIZE_MAX: usize = 64 << 20;
+pub(crate) const CONTENT_SIZE_MAX: usize = 64 << 20;
 /// Extension of all state files. [`StateDirectory::wipe`] recognises them by it, even if their content is damaged.
 const EXTENSION: &str = ".state";
 

@@ -130,7 +130,7 @@ async fn connect_in_turn(position: u32, address: SocketAddr) -> io::Result<TcpSt
 /// A stream that could not be opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("cannot connect to {to}: {reason}")]
-pub struct DialError {
+pub(crate) struct DialError {
     to: StreamAddress,
     reason: CloseReason,
 }

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 /// Maximum length of a datagram in bytes, as in UDP, which has 16 bits for the length.
-pub const DATAGRAM_LENGTH_MAX: usize = 65_535;
+pub(super) const DATAGRAM_LENGTH_MAX: usize = 65_535;
 /// Maximum number of streams that other nodes have opened. Each may occupy two datagrams of maximum length: 32 MiB in
 /// total.
-pub const ACCEPTED_MAX: usize = 256;
+pub(super) const ACCEPTED_MAX: usize = 256;
 /// The share of one IPv4 address or one IPv6 /64. This is enough for a company behind one address, and limits an
 /// attacker to a sixteenth of the places.
-pub const ACCEPTED_PER_PREFIX_MAX: usize = 16;
+pub(super) const ACCEPTED_PER_PREFIX_MAX: usize = 16;
 /// Maximum number of streams that this node has opened. It needs one to each of its three anchors, and some attempts.
-pub const DIALLED_MAX: usize = 16;
+pub(super) const DIALLED_MAX: usize = 16;
 /// Connections that one prefix may open at once after a pause.
 pub(super) const PREFIX_BURST: u32 = 32;
 /// Interval at which one prefix may open further connections: often enough for a client that was disconnected.

@@ -29,15 +29,15 @@ use admission::Ledger;
 use dial::Dial;
 use limits::{EVENTS_MAX, Timing};
 
-pub use dial::DialError;
-pub use outbound::StreamSender;
-pub use proxy::Proxy;
-pub use server::StreamServer;
+pub(crate) use dial::DialError;
+pub(crate) use outbound::StreamSender;
+pub(crate) use proxy::Proxy;
+pub(crate) use server::StreamServer;
 
 /// An event on a stream. Each number has one `Opened`, then datagrams, then one `Closed`. If dialling fails, there is
 /// only `Closed`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum StreamEvent {
+pub(crate) enum StreamEvent {
     /// The stream can carry datagrams in both directions.
     Opened {
         /// The stream's number, for `Remote::Stream`.
@@ -65,7 +65,7 @@ pub enum StreamEvent {
 
 /// The reason why a stream has closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum CloseReason {
+pub(crate) enum CloseReason {
     /// The other end has closed it.
     #[error("the other end closed the stream")]
     Ended,
@@ -128,7 +128,7 @@ impl Shared {
 }
 
 /// All streams of this node. Requires a tokio runtime. Dropping this closes all streams.
-pub struct Streams {
+pub(crate) struct Streams {
     shared: Arc<Shared>,
     /// When this is dropped, the tasks of the streams end by themselves.
     events: mpsc::Receiver<StreamEvent>,
@@ -140,7 +140,7 @@ pub struct Streams {
 impl Streams {
     /// Starts without streams. Other nodes can open some if there is a `server`.
     #[must_use]
-    pub fn new(server: Option<StreamServer>) -> Self {
+    pub(crate) fn new(server: Option<StreamServer>) -> Self {
         Self::with_timing(server, Timing::default())
     }
 
@@ -159,13 +159,13 @@ impl Streams {
     }
 
     /// Accepts streams from `server` from now on. Open streams continue.
-    pub fn listen(&mut self, server: Option<StreamServer>) {
+    pub(crate) fn listen(&mut self, server: Option<StreamServer>) {
         self.port = server.as_ref().map(StreamServer::port);
         self.accepting = server.map(|server| Task(tokio::spawn(server.serve(Arc::clone(&self.shared)))));
     }
 
     /// Stops accepting streams, and waits until the port is free. Open streams continue.
-    pub async fn stop_listening(&mut self) {
+    pub(crate) async fn stop_listening(&mut self) {
         self.port = None;
         if let Some(mut accepting) = self.accepting.take() {
             accepting.0.abort();
@@ -174,26 +174,26 @@ impl Streams {
     }
 
     /// Sets the proxy for the streams that are dialled from now on.
-    pub fn set_proxy(&mut self, proxy: Option<Proxy>) {
+    pub(crate) fn set_proxy(&mut self, proxy: Option<Proxy>) {
         self.proxy = proxy;
     }
 
     /// Waits for the next event. Cancel-safe.
-    pub async fn next_event(&mut self) -> StreamEvent {
+    pub(crate) async fn next_event(&mut self) -> StreamEvent {
         self.events.recv().await.expect("`shared` holds a sender as long as this lives")
     }
 
     /// Dials `to` and immediately returns the stream's number. Datagrams that are sent before the stream is open
     /// wait in its queue. Returns `None` if there are [`DIALLED_MAX`] dialled streams already.
     #[must_use]
-    pub fn dial(&self, to: impl Into<StreamAddress>) -> Option<u32> {
+    pub(crate) fn dial(&self, to: impl Into<StreamAddress>) -> Option<u32> {
         self.start(self.request(to.into()))
     }
 
     /// Like [`Streams::dial`], for an address that a member has published. `fallback` is tried if the name in a URL
     /// cannot be resolved. `needs_mesh` tells whether the system's resolver would need the mesh for a name.
     #[must_use]
-    pub fn dial_member(
+    pub(crate) fn dial_member(
         &self,
         to: StreamAddress,
         fallback: Vec<IpAddr>,
@@ -225,32 +225,32 @@ impl Streams {
 
     /// Why a URL or the proxy has failed, unless a dial has succeeded since.
     #[must_use]
-    pub fn dial_error(&self) -> Option<DialError> {
+    pub(crate) fn dial_error(&self) -> Option<DialError> {
         lock(&self.shared.dial_error).clone()
     }
 
     /// Closes a stream at once. Its queue is lost, and there is no `Closed` event, but earlier events may still
     /// arrive. Does nothing if the stream is closed already.
-    pub fn close(&self, number: u32) {
+    pub(crate) fn close(&self, number: u32) {
         self.shared.outbound.close(number);
     }
 
     /// Returns a handle with which any thread can send datagrams.
     #[must_use]
-    pub fn sender(&self) -> Arc<StreamSender> {
+    pub(crate) fn sender(&self) -> Arc<StreamSender> {
         Arc::clone(&self.shared.outbound)
     }
 
     /// The TCP port on which streams are accepted, if any.
     #[must_use]
-    pub fn port(&self) -> Option<u16> {
+    pub(crate) fn port(&self) -> Option<u16> {
         self.port
     }
 
     /// The numbers of accepted and of dialled streams, including those that are not open yet.
     #[must_use]
     #[cfg(test)]
-    pub fn counts(&self) -> (usize, usize) {
+    pub(crate) fn counts(&self) -> (usize, usize) {
         lock(&self.shared.ledger).counts()
     }
 }

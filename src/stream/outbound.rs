@@ -14,7 +14,7 @@ use super::limits::{BACKLOG_BYTES, DATAGRAM_LENGTH_MAX, QUEUE_BYTES_MAX, QUEUE_L
 
 /// The reason why a datagram was not queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum SendError {
+pub(crate) enum SendError {
     /// The stream has closed or never existed.
     #[error("there is no such stream")]
     NoStream,
@@ -28,7 +28,7 @@ pub enum SendError {
 
 /// The queues of all streams, which any thread may fill.
 #[derive(Default)]
-pub struct StreamSender {
+pub(crate) struct StreamSender {
     table: ArcSwap<BTreeMap<u32, Queue>>,
     last_number: AtomicU32,
     dropped: AtomicU64,
@@ -39,7 +39,7 @@ impl StreamSender {
     ///
     /// # Errors
     /// [`SendError`]. The datagram is dropped and counted.
-    pub fn try_send(&self, number: u32, bytes: Vec<u8>) -> Result<(), SendError> {
+    pub(crate) fn try_send(&self, number: u32, bytes: Vec<u8>) -> Result<(), SendError> {
         let queued = match self.table.load().get(&number) {
             Some(queue) => queue.push(bytes),
             None => Err(SendError::NoStream),
@@ -52,14 +52,14 @@ impl StreamSender {
 
     /// Whether datagrams wait in the queue of a stream, so that a sender with its own queue should keep the next ones.
     #[must_use]
-    pub fn has_backlog(&self, number: u32) -> bool {
+    pub(crate) fn has_backlog(&self, number: u32) -> bool {
         self.table.load().get(&number).is_some_and(|queue| queue.bytes.load(Relaxed) > BACKLOG_BYTES)
     }
 
     /// The number of datagrams that [`StreamSender::try_send`] has rejected, on all streams since the start.
     #[must_use]
     #[cfg(test)]
-    pub fn dropped(&self) -> u64 {
+    pub(crate) fn dropped(&self) -> u64 {
         self.dropped.load(Relaxed)
     }
 

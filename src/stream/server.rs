@@ -16,7 +16,7 @@ use crate::sync::lock;
 use platform::clock;
 
 /// A TCP socket that accepts streams.
-pub struct StreamServer {
+pub(crate) struct StreamServer {
     listener: TcpListener,
     port: u16,
     url: Option<StreamUrl>,
@@ -26,7 +26,7 @@ impl StreamServer {
     /// Listens as the configuration says, or else on the number of the UDP port. Also returns the problem
     /// if the URL cannot work.
     #[must_use]
-    pub fn configured(settings: &config::Stream, udp_port: u16) -> (Option<Self>, Option<Problem>) {
+    pub(crate) fn configured(settings: &config::Stream, udp_port: u16) -> (Option<Self>, Option<Problem>) {
         let Some(url) = settings.served_url() else {
             return (Self::on_port(settings.listen.unwrap_or(udp_port), udp_port), None);
         };
@@ -42,7 +42,7 @@ impl StreamServer {
     ///
     /// # Errors
     /// Any system error, for example if the port is in use or privileged.
-    pub fn bind(local: SocketAddr) -> io::Result<Self> {
+    pub(crate) fn bind(local: SocketAddr) -> io::Result<Self> {
         let listener = platform::stream::listen(local, BACKLOG)?;
         let port = listener.local_addr()?.port();
         Ok(Self { listener, port, url: None })
@@ -51,7 +51,7 @@ impl StreamServer {
     /// Listens on every address, on `port` or otherwise on `other_port`. If `port` is 0, does not listen at all. It
     /// is normal that a port is in use or privileged, so this is only logged.
     #[must_use]
-    pub fn on_port(port: u16, other_port: u16) -> Option<Self> {
+    pub(crate) fn on_port(port: u16, other_port: u16) -> Option<Self> {
         if port == 0 {
             return None;
         }
@@ -79,7 +79,7 @@ impl StreamServer {
 
     /// The port on which the server listens.
     #[must_use]
-    pub fn port(&self) -> u16 {
+    pub(crate) fn port(&self) -> u16 {
         self.port
     }
 

@@ -8,8 +8,7 @@ use crate::host::exit::Choice;
 use crate::store::StateDirectory;
 use overlay::{HostAddresses, Node};
 use platform::clock;
-use platform::host::{Host, HostState};
-use platform::underlay::Underlay;
+use platform::host::HostState;
 
 impl HostManager {
     /// Carries out the changes that the inputs have caused. Call it after every event, until it returns `None`.

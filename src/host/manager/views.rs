@@ -8,8 +8,6 @@ use crate::host::name_service::NameServiceView;
 use ipnet::IpNet;
 use overlay::Node;
 use platform::firewall::Needs;
-use platform::host::Host;
-use platform::underlay::Underlay;
 use problem::Problem;
 use std::net::IpAddr;
 

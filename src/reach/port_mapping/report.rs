@@ -9,7 +9,7 @@ use crate::reach::limits::ERROR_TEXT_LENGTH_MAX;
 
 /// The status that `netcheck` shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Report {
+pub(crate) struct Report {
     /// The network that we are on. `None` without an IPv4 default route.
     pub network: Option<GatewayLink>,
     /// The response to each protocol, in the order of the attempts.
@@ -20,7 +20,7 @@ pub struct Report {
 
 /// The router's response to one protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RouterResponse {
+pub(crate) enum RouterResponse {
     /// No response.
     Silent,
     /// A rejection, with the error message.
@@ -31,7 +31,7 @@ pub enum RouterResponse {
 
 /// The overall result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MappingOutcome {
+pub(crate) enum MappingOutcome {
     /// There is no gateway.
     NoGateway,
     /// Waiting for a response.
